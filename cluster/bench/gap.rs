@@ -27,6 +27,7 @@ struct Seen {
 pub async fn longest(bench: &Bench, within: Duration) -> anyhow::Result<Map<String, Value>> {
     let clock = Arc::clone(&bench.io.clock);
     let started = clock.monotonic();
+
     let end = started + within;
     let seen = Arc::new(Mutex::new(Seen { last: started, longest: Duration::ZERO, count: 0 }));
     let mut writers = JoinSet::new();
@@ -38,6 +39,7 @@ pub async fn longest(bench: &Bench, within: Duration) -> anyhow::Result<Map<Stri
             while clock.monotonic() < end {
                 let write =
                     bench.consensus.propose(ProposeRequest::control(load::note(&bench, number)));
+
                 // A write that outlasts the measurement does not count.
                 let left = end.saturating_sub(clock.monotonic());
                 match tokio::time::timeout(left, write).await {
@@ -54,6 +56,7 @@ pub async fn longest(bench: &Bench, within: Duration) -> anyhow::Result<Map<Stri
             }
         });
     }
+
     writers.join_all().await;
     let seen = seen.lock();
     let longest = seen.longest.max(end.saturating_sub(seen.last));

@@ -67,6 +67,7 @@ pub async fn prepare(bench: &Bench, wanted: u32) -> anyhow::Result<Map<String, V
             public_key: identity.public_key(),
             source: None,
         });
+
         let consensus = bench.consensus.clone();
         enrolling.spawn(async move {
             loop {
@@ -80,9 +81,11 @@ pub async fn prepare(bench: &Bench, wanted: u32) -> anyhow::Result<Map<String, V
             }
         });
     }
+
     while let Some(enrolled) = enrolling.join_next().await {
         enrolled??;
     }
+
     Ok(map(json!({ "minions": accepted(bench) })))
 }
 
@@ -135,10 +138,12 @@ pub async fn returns_of_one_job(bench: &Bench) -> anyhow::Result<Map<String, Val
         let small = Arc::clone(&small);
         all.spawn(async move { give_back(&bench, Ordinal(ordinal), for_job(&small, jid)).await });
     }
+
     let mut refused = 0;
     while let Some(given) = all.join_next().await {
         refused += given??;
     }
+
     let took = bench.io.clock.monotonic().saturating_sub(started);
     Ok(map(json!({ "count": minions, "seconds": took.as_secs_f64(), "refused": refused })))
 }
@@ -163,9 +168,11 @@ pub async fn fill(bench: &Bench, mib: u64) -> anyhow::Result<Map<String, Value>>
             anyhow::Ok(())
         });
     }
+
     while let Some(filled) = fillers.join_next().await {
         filled??;
     }
+
     let took = bench.io.clock.monotonic().saturating_sub(started);
     Ok(map(json!({ "seconds": took.as_secs_f64() })))
 }
@@ -188,6 +195,7 @@ pub async fn revoke(
             senders.spawn(async move { send_large(&bench, &huge, &sending).await });
         }
     }
+
     // Not one of the first, who send: what a minion without a key sends is refused.
     let victim = bench
         .consensus
@@ -196,6 +204,7 @@ pub async fn revoke(
         .into_iter()
         .next_back()
         .context("there is a key: prepare first")?;
+
     let target = (victim.minion.clone(), victim.fingerprint());
     let mut reject = true;
     let tally = {
@@ -216,12 +225,15 @@ pub async fn revoke(
             reject = !reject;
             tokio::time::sleep(REFUSED_PAUSE).await;
         }
+
         tally
     };
+
     // A sender that has ended by itself has failed.
     if let Some(ended) = senders.try_join_next() {
         ended?.context("a sender of large returns ended early")?;
     }
+
     senders.abort_all();
     let mut answer = tally.answer(within);
     answer.insert(
@@ -271,6 +283,7 @@ where
                 if begun >= end {
                     return anyhow::Ok(tally);
                 }
+
                 if write(bench.clone(), writer).await? {
                     tally.note(clock.monotonic().saturating_sub(begun));
                 } else {
@@ -280,10 +293,12 @@ where
             }
         });
     }
+
     let mut all = Tally::default();
     while let Some(tally) = tasks.join_next().await {
         all.add(tally??);
     }
+
     Ok(all.answer(clock.monotonic().saturating_sub(started)))
 }
 

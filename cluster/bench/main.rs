@@ -36,10 +36,12 @@ fn main() -> ExitCode {
     if let Some(code) = saltern_pillar::run_worker_if_asked() {
         return code;
     }
+
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => error.exit(),
     };
+
     let runtime = match saltern_cluster::isolation::common() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -47,6 +49,7 @@ fn main() -> ExitCode {
             return ExitCode::from(71);
         }
     };
+
     let socket = std::env::var_os(SOCKET_VARIABLE);
     let code = runtime.block_on(main_beside(arguments, |node| {
         if let Some(socket) = socket {
@@ -57,6 +60,7 @@ fn main() -> ExitCode {
             ));
         }
     }));
+
     runtime.shutdown_timeout(std::time::Duration::from_millis(500));
     ExitCode::from(code)
 }

@@ -126,6 +126,7 @@ impl Bench {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
+
         tokio::time::timeout(SNAPSHOT_PATIENCE, made)
             .await
             .context("the snapshot was not made in time")??;
@@ -146,12 +147,14 @@ pub fn map(value: Value) -> Map<String, Value> {
 pub async fn answer_all(path: PathBuf, bench: Bench, stop: CancellationToken) {
     // Left over from an earlier life, if it is there.
     let _ = std::fs::remove_file(&path);
+
     let listener = match UnixListener::bind(&path) {
         Ok(listener) => listener,
         Err(error) => {
             return tracing::error!(%error, path = %path.display(), "no questions can be asked");
         }
     };
+
     let mut conversations = JoinSet::new();
     loop {
         tokio::select! {

@@ -46,6 +46,7 @@ impl Stock {
             subset: None,
             raw_arguments: Vec::new(),
         };
+
         let request = RequestId::from_bytes(draw(&*self.entropy));
         let submitted = self.jobs.submit(submit, "bench", request).await;
         let (submitted, _) =
@@ -98,9 +99,11 @@ pub fn outcome(bytes: usize, entropy: &dyn Entropy) -> Outcome {
         value: Value::String(text),
         duration_ms: 7,
     };
+
     let frame = saltern_wire::encode(&make(String::new())).len();
     let mut noise = vec![0; bytes.saturating_sub(frame + 2)];
     entropy.fill(&mut noise);
+
     // 64 letters: six random bits a byte.
     let letter = |byte: &u8| char::from(b'0' + (byte & 63));
     make(noise.iter().map(letter).collect())

@@ -33,6 +33,7 @@ impl Tally {
             let us = self.took_us.get(place.min(self.took_us.len().saturating_sub(1)));
             f64::from(us.copied().unwrap_or(0)) / 1e3
         };
+
         let answer = json!({
             "count": self.took_us.len(),
             "seconds": within.as_secs_f64(),
@@ -41,6 +42,7 @@ impl Tally {
             "max_ms": at(1.0),
             "refused": self.refused,
         });
+
         match answer {
             Value::Object(map) => map,
             _ => Map::new(),

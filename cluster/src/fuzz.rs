@@ -42,6 +42,7 @@ fn fuzz_join_token() {
         secret: JoinSecret("00112233445566778899aabbccddeeff".into()),
     };
     saltern_wire::keep!("join_token", "two_addresses", token::write(&made).into_bytes());
+
     saltern_wire::fuzz!("join_token", |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
         let direct = saltern_wire::decode::<JoinToken>(bytes);
@@ -68,6 +69,7 @@ fn fuzz_join_token_body() {
         secret: JoinSecret("00112233445566778899aabbccddeeff".into()),
     };
     saltern_wire::keep!("join_token_body", "one_address", encode(&made));
+
     saltern_wire::fuzz!("join_token_body", |bytes: &[u8]| match saltern_wire::decode::<JoinToken>(
         bytes
     ) {
@@ -97,6 +99,7 @@ fn fuzz_master_yaml() {
                 zone: a\n";
     saltern_wire::keep!("master_yaml", "small", small.as_bytes().to_vec());
     saltern_wire::keep!("master_yaml", "full", full.as_bytes().to_vec());
+
     saltern_wire::fuzz!("master_yaml", |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
         match parse_file(Path::new("master.yaml"), &text) {
@@ -137,6 +140,7 @@ fn keys() -> Vec<KeyRecord> {
         decided_by: None,
         cloned: None,
     };
+
     vec![
         key("db-1", 1, KeyState::Accepted),
         key("db-1", 2, KeyState::Denied),
@@ -169,6 +173,7 @@ fn fuzz_api_body() {
     let moves = br#"moves
 {"minions":{"web-1":"m1","web-2":"m3"},"to":"m2","ask":true}"#;
     saltern_wire::keep!("api_body", "moves", moves[..]);
+
     let address = |port| Address::new("m2.example", port);
     let identity = Identity::from_seed([3; 32]);
     let joiner = Joiner {
@@ -184,10 +189,12 @@ fn fuzz_api_body() {
         zone: "a".into(),
         level: saltern_wire::level::LEVEL,
     };
+
     let join =
         JoinRequest::new(JoinSecret("00112233445566778899aabbccddeeff".into()), joiner, &identity);
     let join = [b"join\n".to_vec(), serde_json::to_vec(&join).expect("JSON")].concat();
     saltern_wire::keep!("api_body", "join", join);
+
     let keys = keys();
     saltern_wire::fuzz!("api_body", Limits::TARGET, |bytes: &[u8]| {
         let Some(at) = bytes.iter().position(|byte| *byte == b'\n') else { return false };
@@ -235,6 +242,7 @@ fn fuzz_api_query() {
     ] {
         saltern_wire::keep!("api_query", name, query.as_bytes().to_vec());
     }
+
     saltern_wire::fuzz!("api_query", Limits::TARGET, |bytes: &[u8]| {
         let Ok(uri) = String::from_utf8_lossy(bytes).parse::<Uri>() else { return false };
         fn read<T: DeserializeOwned>(uri: &Uri) -> Option<T> {
@@ -269,6 +277,7 @@ fn fuzz_mesh_message() {
         public_key: PublicKey([3; 32]),
         source: None,
     };
+
     let proposal = Proposal {
         request: Some(RequestId::from_bytes([9; 16])),
         by: MasterId(2),
@@ -276,6 +285,7 @@ fn fuzz_mesh_message() {
         command: Command::Key(submit),
         actor: None,
     };
+
     let seat = Seat {
         minion: "web-1".parse().expect("an id"),
         ordinal: Ordinal(1),
@@ -284,6 +294,7 @@ fn fuzz_mesh_message() {
         round_trip_us: None,
         agent: Default::default(),
     };
+
     let update = PresenceUpdate {
         congestion_refusal: None,
         boot: 1,
@@ -293,6 +304,7 @@ fn fuzz_mesh_message() {
         departed: Vec::new(),
         room: Default::default(),
     };
+
     let chunk =
         RaftCall::SnapshotChunk { file: "000012.sst".into(), offset: 64, data: vec![1; 32] };
     let proposed =
@@ -324,6 +336,7 @@ fn fuzz_mesh_message() {
     ] {
         saltern_wire::keep!("mesh_message", name, bytes);
     }
+
     saltern_wire::fuzz!("mesh_message", |bytes: &[u8]| {
         if let Some(channel) = Channel::from_hello(bytes) {
             assert_eq!(channel.hello(), bytes);
@@ -354,6 +367,7 @@ fn the_corpus_speaks_the_language_of_the_api() {
         serde_json::to_string(&wanted).expect("JSON"),
         r#"{"select":{"glob":"web-*"},"include_decided":true}"#
     );
+
     let submit = Submit {
         target: Target::glob("*"),
         function: "test.ping".into(),
@@ -378,6 +392,7 @@ fn fuzz_api_header() {
         "trace",
         b"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".to_vec()
     );
+
     saltern_wire::fuzz!("api_header", |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
         let token = text.parse::<ApiToken>().map(|token| assert_eq!(token.text(), text));
@@ -407,6 +422,7 @@ fn fuzz_state_return() {
 fn fuzz_token_request() {
     let made = br#"{"name":"ci","role":"operator","functions":["test.*","[a-c]x"],"targets":["web-*"],"ttl_ms":60000}"#;
     saltern_wire::keep!("token_request", "operator", made[..]);
+
     let web = "web-1".parse().expect("an id");
     let db = "db-1".parse().expect("an id");
     saltern_wire::fuzz!("token_request", Limits::TARGET, |bytes: &[u8]| {

@@ -63,6 +63,7 @@ impl Isolation {
                 Builder::new_current_thread().max_blocking_threads(1),
             )?,
         ];
+
         let [sessions, group, apply] = runtimes.each_ref().map(|runtime| runtime.handle().clone());
         Ok(Self { runtimes: runtimes.into(), group, apply, sessions })
     }
@@ -121,6 +122,7 @@ mod tests {
         let own = nice();
         let common = common().expect("threads");
         let isolation = Isolation::start().expect("threads");
+
         let group = isolation.group.clone();
         let sessions = isolation.sessions.clone();
         let long = common.handle().clone();
@@ -134,14 +136,17 @@ mod tests {
             });
             (group.await.expect("it runs"), sessions.await.expect("it runs"))
         });
+
         let ((first, long_of_group), (last, long_of_sessions)) = found;
         assert!(first <= own && last == own + SESSION_NICE, "{first} {own} {last}");
         assert_eq!(long_of_group, own);
+
         let apply = isolation.apply.clone();
         let applying = isolation
             .group
             .spawn(async move { apply.spawn_blocking(nice).await.expect("it runs") });
         assert_eq!(common.block_on(applying).expect("it runs"), own);
+
         // Without the privilege to raise its priority, it keeps the one that it inherited.
         assert!(long_of_sessions == own || first == own, "{long_of_sessions} {own}");
     }

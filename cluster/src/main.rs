@@ -16,11 +16,14 @@ fn main() -> ExitCode {
     if let Some(code) = saltern_pillar::run_worker_if_asked() {
         return code;
     }
+
     saltern_wire::testing::fault::start();
     saltern_wire::testing::planted::start();
+
     // Before anything is opened: the ZMTP proxies' limits follow from it. What the system refuses
     // leaves the limit as it was.
     let descriptors = saltern_pubsub::zmq::raise_descriptor_limit();
+
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => {
@@ -30,9 +33,11 @@ fn main() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { 64 } else { 0 });
         }
     };
+
     if let Err(error) = descriptors {
         eprintln!("saltern-master: the limit of file descriptors stays as it is: {error}");
     }
+
     let runtime = match isolation::common() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -40,6 +45,7 @@ fn main() -> ExitCode {
             return ExitCode::from(71);
         }
     };
+
     let code = runtime.block_on(main_of(arguments));
     runtime.shutdown_timeout(isolation::END_WITHIN);
     ExitCode::from(code)

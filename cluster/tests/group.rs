@@ -71,6 +71,7 @@ impl MeshTransport for LocalMesh {
             self.net.refused.fetch_add(1, Ordering::Relaxed);
             return Err(closed("cut off"));
         }
+
         let (near, far) = tokio::io::duplex(1 << 20);
         let guard = |link: Link| Link {
             sender: Box::new(CuttableSender {
@@ -80,6 +81,7 @@ impl MeshTransport for LocalMesh {
             }),
             ..link
         };
+
         listener
             .send((self.id, guard(framed(far, "near".into()))))
             .await
@@ -170,6 +172,7 @@ async fn member_with_mesh(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> 
     let machine = Machine::new(state, snapshots, DiskWork::InPlace, Space::endless(id));
     let transport = Arc::new(LocalMesh { id, net: Arc::clone(net) });
     let mesh = Mesh::new(transport.clone());
+
     // Slower than the profile lan: these tests run beside others.
     let config = GroupConfig {
         heartbeat_ms: 100,
@@ -177,6 +180,7 @@ async fn member_with_mesh(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> 
         election_ms_max: 700,
         ..GroupConfig::default()
     };
+
     let clock = Arc::new(SystemClock::new());
     let (group, raft) =
         Group::start(id, config, Arc::clone(&mesh), log, machine, clock).await.expect("it starts");
@@ -197,6 +201,7 @@ async fn until(group: &Group, what: &str, met: impl Fn(&LeaderState) -> bool) ->
             group.changed(Duration::from_millis(20)).await;
         }
     };
+
     let found = tokio::time::timeout(PATIENCE, wait).await;
     found.unwrap_or_else(|_| panic!("waited for {what} in vain: {:?}", group.leader_state()))
 }
@@ -208,9 +213,12 @@ async fn three(net: &Arc<Net>, tasks: &TaskTracker) -> Vec<Group> {
     for id in ids {
         groups.push(member(id, net, tasks).await);
     }
+
     groups[0].bootstrap(ids[0], &address(ids[0])).await.expect("the first member");
+
     // Members cannot be changed before the first membership is committed.
     until(&groups[0], "a leader that has settled", |_| groups[0].leading().is_settled).await;
+
     for id in &ids[1..] {
         groups[0].add_learner(*id, &address(*id)).await.expect("a learner");
         until(&groups[0], "the learner to catch up", |state| {
@@ -219,12 +227,14 @@ async fn three(net: &Arc<Net>, tasks: &TaskTracker) -> Vec<Group> {
         .await;
         groups[0].promote(*id).await.expect("a voter");
     }
+
     for group in &groups {
         until(group, "three voters and a leader", |state| {
             state.voters.len() == 3 && state.leader == Some(ids[0])
         })
         .await;
     }
+
     groups
 }
 
@@ -238,6 +248,7 @@ async fn write(group: &Group) {
         command: Command::Tick,
         actor: None,
     };
+
     let written = async {
         while let Err(error) = group.write(proposal.clone(), false).await {
             assert!(matches!(error, GroupError::NotLeader(_)), "{error}");
@@ -257,6 +268,7 @@ async fn leadership_is_handed_over_on_request() {
     groups[0].transfer(MasterId(2)).await.expect("it can be asked");
     let after = until(&groups[1], "leadership", |state| state.is_self).await;
     assert!(after.term > before.term, "a new term began");
+
     until(&groups[0], "the old leader to follow", |state| state.leader == Some(MasterId(2))).await;
     write(&groups[1]).await;
 }
@@ -273,6 +285,7 @@ async fn a_member_that_was_cut_off_does_not_disturb_the_leader_when_it_is_back()
     for _ in 0..20 {
         write(&groups[0]).await;
     }
+
     let written = groups[0].leader_state().last_log;
     net.cut.lock().clear();
     let back = until(&groups[2], "the member to catch up", |state| state.applied >= written).await;
@@ -304,12 +317,14 @@ async fn disks_that_hang_depose_no_leader() {
         state.last_log > before.last_log
     })
     .await;
+
     // In that time two leaders are elected if heartbeats go unheard.
     follow(&groups[1], 15).await;
     let answers =
         |state: &LeaderState| state.quorum_age.is_some_and(|age| age < Duration::from_millis(500));
     until(&groups[0], "a majority that answers", answers).await;
     assert!(!written.is_finished(), "no majority has it on its disks");
+
     drop(hanging);
     written.await.expect("it is written in the end");
     follow(&groups[2], 5).await;
@@ -328,10 +343,12 @@ async fn a_follower_of_an_idle_group_stays_current_and_one_that_is_cut_off_does_
         groups[0].leading().is_settled && !groups[1].leading().is_settled,
         "only a leader settles anything"
     );
+
     // Heartbeats alone carry it on, again and again.
     let second = follow(&groups[1], 5).await;
     let third = follow(&groups[2], 5).await;
     assert!(second.is_some() && third.is_some());
+
     net.cut.lock().insert(MasterId(3));
     until(&groups[2], "the silence to be noticed", |_| net.refused.load(Ordering::Relaxed) > 5)
         .await;
@@ -356,6 +373,7 @@ async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
     let (group, mesh) = member_with_mesh(id, &net, &tasks).await;
     group.bootstrap(id, &address(id)).await.expect("the only member");
     until(&group, "a leader", |state| state.is_self).await;
+
     let shares = Keyring::of_shares(None);
     let consensus = Consensus::new(
         id,
@@ -366,10 +384,12 @@ async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
         Arc::new(SystemEntropy),
         LEVEL,
     );
+
     consensus.propose(ProposeRequest::control(Command::Tick)).await.expect("it leads");
 
     let value = Some(Value::String("x".repeat(FLOOD_BYTES)));
     let reports = vec![MineReport { function: "flood".into(), value, stamp: MineStamp::default() }];
+
     let command = Command::Mine(MineCommand::Report { minion: Ordinal(1), reports });
     let landed = Arc::new(AtomicUsize::new(0));
     let mut flood = tokio::task::JoinSet::new();
@@ -383,6 +403,7 @@ async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
             proposed
         });
     }
+
     let first = flood.join_next().await.expect("a flood").expect("no panic");
     assert!(matches!(first, Ok(_) | Err(ProposeError::Busy)));
     consensus.propose(ProposeRequest::control(Command::Tick)).await.expect("it leads");

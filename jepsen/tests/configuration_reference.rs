@@ -185,6 +185,7 @@ fn documented_values_are_accepted_and_have_the_documented_type() {
 fn the_master_uses_the_documented_defaults() {
     assert_documented_defaults_apply::<MasterKeys, _>(|yaml| {
         let mut keys: MasterKeys = parse_file(Path::new("master.yaml"), yaml).expect(yaml);
+
         // The other keys for backups are rejected without this one.
         keys.backup_dir = Some("/backups".into());
         let mut config = saltern_config::Config::from_keys(keys, "m1").expect(yaml);

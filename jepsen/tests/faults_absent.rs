@@ -32,10 +32,12 @@ fn features_of_wire(packages: &[&str]) -> String {
         "--edges",
         "normal,build,features",
     ]);
+
     command.args(["--invert", "saltern-wire", "--prefix", "none"]);
     for package in packages {
         command.args(["--package", package]);
     }
+
     let output = command.output().expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
@@ -47,6 +49,7 @@ fn no_package_of_a_release_asks_for_fault_points_or_planted_bugs() {
     let mut trees: Vec<String> =
         release.iter().map(|package| features_of_wire(&[package])).collect();
     trees.push(features_of_wire(&release));
+
     let tests = features_of_wire(&["saltern-jepsen"]);
     for wanted in ["saltern-wire feature \"faults\"", "saltern-wire feature \"planted\""] {
         for tree in &trees {
@@ -71,6 +74,7 @@ fn complaints(feature: &str, debug_assertions: &str, dir: &Path) -> String {
         "--emit",
         "metadata",
     ]);
+
     let feature = format!("feature=\"{feature}\"");
     let assertions = format!("debug-assertions={debug_assertions}");
     command.args(["--cfg", &feature, "-C", &assertions]);
@@ -92,6 +96,7 @@ fn neither_compiles_without_debug_assertions() {
             "the control: with them it is no problem"
         );
     }
+
     let manifest = std::fs::read_to_string(root().join("Cargo.toml")).expect("the manifest");
     let release = manifest.split("[profile.release]").nth(1).unwrap_or_default();
     let release = release.split("\n[").next().unwrap_or_default();
@@ -111,6 +116,7 @@ fn program(dir: &Path, more: &str) -> Vec<u8> {
     for (bug, _) in planted::ALL {
         let _ = writeln!(text, "    assert!(!planted::is(planted::Planted::{bug:?}));");
     }
+
     for point in POINTS {
         let _ = writeln!(text, "    fault_point!({:?});", point.name);
         if point.fallible {
@@ -121,6 +127,7 @@ fn program(dir: &Path, more: &str) -> Vec<u8> {
             );
         }
     }
+
     text.push_str(more);
     text.push_str("}\n");
     let source = dir.join("passes.rs");
@@ -152,20 +159,25 @@ fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of
             point.name
         );
     }
+
     for (bug, name) in planted::ALL {
         assert!(!holds(&without, name), "{bug:?} is in a program without planted bugs");
     }
+
     assert!(
         !holds(&without, "SALTERN_PLANTED"),
         "the variable is in a program without planted bugs"
     );
+
     let control = program(
         dir.path(),
         "    println!(\"{}\", fault::POINTS[std::process::id() as usize % 2].name);\n",
     );
     assert!(holds(&control, POINTS[0].name), "the control: a name that is used is found");
+
     let binaries = Binaries::find().expect("the programs are built");
     let master = std::fs::read(binaries.master);
+
     let minion = std::fs::read(binaries.minion);
     let master = master.expect("a program");
     let minion = minion.expect("a program");
@@ -180,6 +192,7 @@ fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of
             point.name
         );
     }
+
     for (bug, name) in planted::ALL {
         assert!(
             holds(&master, name) && holds(&minion, name),
@@ -223,6 +236,7 @@ fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
     ] {
         sources(&root().join(dir).join("src"), &mut files);
     }
+
     let mut places: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (file, text) in &files {
         for after in text.split("fault_point!(").skip(1) {
@@ -230,9 +244,11 @@ fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
             places.entry(name.unwrap_or(after)).or_default().insert(file);
         }
     }
+
     for point in POINTS {
         let found = places.remove(point.name).unwrap_or_default();
         assert!(!found.is_empty(), "{} is nowhere", point.name);
+
         for file in found {
             let fits = match point.program {
                 Program::Master => {
@@ -249,6 +265,7 @@ fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
             assert!(fits, "{} of {:?} is in {file}", point.name, point.program);
         }
     }
+
     assert!(places.is_empty(), "not in POINTS: {places:?}");
 }
 
@@ -273,10 +290,12 @@ fn every_planted_bug_has_its_place() {
     ] {
         sources(&root().join(dir).join("src"), &mut files);
     }
+
     for (bug, name) in planted::ALL {
         let question = format!("planted::is(Planted::{bug:?})");
         assert!(files.values().any(|text| text.contains(&question)), "{name} is planted nowhere");
     }
+
     for (file, text) in &files {
         for after in text.split("planted::is(Planted::").skip(1) {
             let bug = after.split(')').next().unwrap_or_default();

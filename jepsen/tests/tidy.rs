@@ -120,6 +120,7 @@ fn upward_imports(files: &[File]) -> Vec<String> {
             return complaints
                 .push(format!("{place}: {used} is no crate of this workspace; name it in FLOORS"));
         };
+
         if used != name && *its >= floor {
             complaints.push(format!(
                 "{place}: {name} (floor {floor}) uses {used} (floor {its}); \
@@ -127,12 +128,14 @@ fn upward_imports(files: &[File]) -> Vec<String> {
             ));
         }
     };
+
     for (name, manifest) in manifests(files) {
         let floor = FLOORS.iter().find(|(known, _, _)| *known == name).map_or(0, |found| found.2);
         for used in manifest.all().filter(|used| used.starts_with("saltern-")) {
             judge(manifest.path.clone(), &name, floor, used);
         }
     }
+
     for file in files.iter().filter(|file| file.is_rust()) {
         let Some((name, floor)) = owner(&file.path) else { continue };
         let code = code(&file.text);
@@ -153,6 +156,7 @@ fn upward_imports(files: &[File]) -> Vec<String> {
             }
         }
     }
+
     complaints
 }
 
@@ -186,6 +190,7 @@ fn strayed_words(files: &[File]) -> Vec<String> {
             }));
         }
     }
+
     for (name, manifest) in manifests(files) {
         for (dependency, homes) in CONFINED_DEPENDENCIES {
             if !homes.contains(&name.as_str()) && manifest.all().any(|used| used == dependency) {
@@ -197,6 +202,7 @@ fn strayed_words(files: &[File]) -> Vec<String> {
             }
         }
     }
+
     complaints
 }
 
@@ -246,11 +252,13 @@ fn linked_against_the_rule(files: &[File]) -> Vec<String> {
                 }
             }
         }
+
         let wrong = unlinked.iter().filter(|name| reached.contains(**name));
         complaints.extend(wrong.map(|name| {
             format!("{program} links {name}, directly or through another crate of ours")
         }));
     }
+
     complaints
 }
 
@@ -273,6 +281,7 @@ fn headless(files: &[File]) -> Vec<String> {
             .strip_prefix("//! ")
             .is_none_or(|head| head.trim().is_empty() || head.trim() == "Placeholder.")
     };
+
     let headless = files.iter().filter(|file| file.is_rust()).filter(head);
     headless
         .map(|file| {
@@ -308,6 +317,7 @@ fn postponed(files: &[File]) -> Vec<String> {
             marked
                 .map(|(at, mark)| format!("{}:{at}: `{mark}`: do it, or leave it out", file.path)),
         );
+
         if file.is_rust() {
             let code = code(&file.text);
             for (at, line) in code.lines().enumerate() {
@@ -318,6 +328,7 @@ fn postponed(files: &[File]) -> Vec<String> {
             }
         }
     }
+
     complaints
 }
 
@@ -354,6 +365,7 @@ fn private_paths(files: &[File]) -> Vec<String> {
         concat!("/ho", "me/"),
         concat!("/Us", "ers/"),
     ];
+
     let mut complaints = Vec::new();
     for file in files {
         for (at, line) in file.lines() {
@@ -365,6 +377,7 @@ fn private_paths(files: &[File]) -> Vec<String> {
                         .is_some_and(|c| tidy::source::is_word(c) || "./}~)-".contains(c))
                 })
             };
+
             let found = private.iter().filter(stands);
             complaints
                 .extend(found.map(|path| {
@@ -372,6 +385,7 @@ fn private_paths(files: &[File]) -> Vec<String> {
                 }));
         }
     }
+
     complaints
 }
 
@@ -396,6 +410,7 @@ fn unaccounted(files: &[File]) -> Vec<String> {
         Some((cells.first()?.trim_end_matches('`').to_owned(), full))
     });
     let rows: BTreeMap<String, bool> = rows.collect();
+
     let manifests = manifests(files);
     let used: BTreeSet<&str> = manifests.values().flat_map(Manifest::all).collect();
     let mut complaints = Vec::new();
@@ -409,10 +424,12 @@ fn unaccounted(files: &[File]) -> Vec<String> {
             complaints.push(format!("Cargo.toml: no crate uses {name}"));
         }
     }
+
     let stale = rows.keys().filter(|name| !declared.contains(*name));
     complaints.extend(stale.map(|name| {
         format!("CONTRIBUTING.md: `{name}` is no dependency of the workspace (any more)")
     }));
+
     for manifest in manifests.values() {
         let own = manifest.unshared.iter();
         complaints.extend(own.map(|line| {
@@ -422,6 +439,7 @@ fn unaccounted(files: &[File]) -> Vec<String> {
             )
         }));
     }
+
     complaints
 }
 
@@ -454,6 +472,7 @@ fn shared_kinds(files: &[File]) -> Vec<String> {
                 .trim()
                 .strip_prefix("const KIND: u8 = ")
                 .and_then(|rest| rest.trim_end_matches(';').parse().ok());
+
             // From 250 on they belong to unit tests, whose records are not kept.
             let Some(number) = number.filter(|number| *number < 250) else { continue };
             let place = format!("{}:{}", file.path, at + 1);
@@ -464,6 +483,7 @@ fn shared_kinds(files: &[File]) -> Vec<String> {
             }
         }
     }
+
     complaints
 }
 
@@ -512,6 +532,7 @@ fn dead_links(files: &[File]) -> Vec<String> {
                 if target.is_empty() || target.contains("://") {
                     continue;
                 }
+
                 let mut parts: Vec<&str> = dir.split_terminator('/').collect();
                 for part in target.split('/') {
                     if part == ".." {
@@ -520,6 +541,7 @@ fn dead_links(files: &[File]) -> Vec<String> {
                         parts.push(part);
                     }
                 }
+
                 let path = parts.join("/");
                 if !exists(&path) {
                     complaints
@@ -528,6 +550,7 @@ fn dead_links(files: &[File]) -> Vec<String> {
             }
         }
     }
+
     complaints
 }
 
@@ -552,6 +575,7 @@ fn phantom_paths(files: &[File]) -> Vec<String> {
             }
         }
     }
+
     complaints
 }
 
@@ -560,12 +584,14 @@ fn documents_name_what_exists() {
     let files = repository();
     clean(dead_links(&files));
     clean(phantom_paths(&files));
+
     let linking = |text| {
         [
             File::made_up("ops/docs/README.md", text),
             File::made_up("ops/docs/adr/0001-a.md", "# a\n"),
         ]
     };
+
     noticed(&dead_links(&linking("[b](adr/0002-b.md)\n")), &["ops/docs/README.md:1", "0002"]);
     clean(dead_links(&linking("[a](adr/0001-a.md#x), [all](adr/), [web](https://example.org/)\n")));
     let naming = |text| {

@@ -71,6 +71,7 @@ impl Credit {
             self.used += bytes;
             return InFlight::Window(bytes);
         }
+
         self.given = self.given.saturating_sub(bytes);
         InFlight::Spent
     }
@@ -130,6 +131,7 @@ mod tests {
             (credit.room(), credit.want(1 << 20)),
             (RETURN_WINDOW_BYTES - 1_000, Some(1 << 20))
         );
+
         credit.handle_over(early);
         assert_eq!(credit.room(), RETURN_WINDOW_BYTES);
     }
@@ -151,15 +153,18 @@ mod tests {
         credit.handle_credit(0);
         assert_eq!(credit.want(5_000_000), Some(5_000_000));
         assert_eq!(credit.want(6_000_000), None, "one wish at a time");
+
         credit.handle_credit(1_000_000);
         assert_eq!(credit.room(), 1_000_000);
         let large = credit.charge(900_000);
         assert_eq!(credit.room(), 100_000, "what was given is spent once");
+
         credit.handle_over(large);
         assert_eq!(credit.room(), 100_000);
         let small = credit.charge(500);
         assert_eq!((small, credit.room()), (InFlight::Window(500), 100_000));
         assert_eq!(credit.want(4_100_000), Some(4_100_000));
+
         credit.handle_credit(700_000);
         assert_eq!(credit.room(), 700_000, "a new credit takes the place of the old one");
     }

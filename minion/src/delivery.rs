@@ -123,6 +123,7 @@ impl Delivery {
     ) -> Option<(Vec<ReturnPart>, Flight)> {
         let room = room.min(CALL_BYTES_MAX);
         self.is_short = false;
+
         let mut parts: Vec<ReturnPart> = Vec::new();
         let mut flight = Flight::default();
         for (jid, item) in self.items.iter_mut().filter(|(_, item)| !item.in_flight) {
@@ -134,6 +135,7 @@ impl Delivery {
             if item.suspect && !parts.is_empty() {
                 continue;
             }
+
             let own = match &item.source {
                 Source::Memory(own) if own.is_empty() => continue,
                 Source::Memory(own) => own.as_ref().clone(),
@@ -146,6 +148,7 @@ impl Delivery {
                     }
                 },
             };
+
             let whole = own[0].parts;
             let mut taken = 0;
             for part in own.into_iter().skip(usize::from(item.next_part)) {
@@ -154,10 +157,12 @@ impl Delivery {
                     self.is_short = true;
                     break;
                 }
+
                 flight.bytes += bytes;
                 taken += 1;
                 parts.push(part);
             }
+
             if taken > 0 {
                 item.in_flight = true;
                 flight.jobs.push((*jid, taken, whole));
@@ -166,6 +171,7 @@ impl Delivery {
                 }
             }
         }
+
         (!parts.is_empty()).then_some((parts, flight))
     }
 
@@ -178,11 +184,13 @@ impl Delivery {
             let Some(item) = self.items.get_mut(jid) else { continue };
             item.in_flight = false;
             item.suspect = false;
+
             // A master that answers with too few verdicts has not said anything about the rest.
             item.next_part += u16::try_from(own.len()).unwrap_or(0);
             if item.next_part < *whole {
                 continue;
             }
+
             match own.iter().rev().find(|verdict| **verdict != Recorded::Part) {
                 Some(verdict) => {
                     let source = item.source.clone();
@@ -194,6 +202,7 @@ impl Delivery {
                 None => item.next_part = 0,
             }
         }
+
         settled
     }
 
@@ -213,6 +222,7 @@ impl Delivery {
             let Some(item) = self.items.remove(&jid) else { return Vec::new() };
             return vec![Settled::Invalid(jid, item.source, reason.to_owned())];
         }
+
         for (jid, _, _) in &flight.jobs {
             if let Some(item) = self.items.get_mut(jid) {
                 item.in_flight = false;
@@ -272,6 +282,7 @@ mod tests {
             done.extend(delivery.handle_recorded(&flight, &verdicts));
             assert!(calls < 20);
         }
+
         assert_eq!(done.len(), 3);
         assert!(calls >= 4, "3 MiB do not fit {calls} calls of 1 MiB");
         assert!(delivery.is_empty());
@@ -281,6 +292,7 @@ mod tests {
     fn what_does_not_fit_the_room_waits_and_blocks_no_others() {
         let mut delivery = filled(&[10, 100_000, 10]);
         delivery.add(jid(7), Source::Disk);
+
         let mut asked = Vec::new();
         let (_, flight) = delivery
             .next_call(10_000, |jid, room| {
@@ -297,6 +309,7 @@ mod tests {
         assert!(delivery.is_short());
         assert_eq!(delivery.next_call(10_000, none), None);
         assert!(delivery.is_short(), "the large one has not gone");
+
         let (parts, flight) = delivery.next_call(200_000, none).expect("now it fits");
         assert_eq!(
             flight.bytes,
@@ -339,6 +352,7 @@ mod tests {
         let mut delivery = filled(&[10, 10, 10]);
         let (_, flight) = delivery.next_call(usize::MAX, none).expect("three wait");
         assert!(delivery.handle_invalid(&flight, "too large").is_empty());
+
         let mut aside = 0;
         let mut done = 0;
         while let Some((parts, flight)) = delivery.next_call(usize::MAX, none) {
@@ -349,6 +363,7 @@ mod tests {
                 done += delivery.handle_recorded(&flight, &[Recorded::Committed]).len();
             }
         }
+
         assert_eq!((aside, done), (1, 2));
     }
 }

@@ -164,6 +164,7 @@ impl InProcess {
         let outbox = self.outbox.clone();
         let function = work.function.clone();
         jobs.lock().insert(jid, (work, token.clone()));
+
         self.tasks.spawn(async move {
             let outcome = tokio::select! {
                 biased;
@@ -173,7 +174,9 @@ impl InProcess {
             if let Err(error) = outbox::write(disk.as_ref(), &outbox, jid, &outcome) {
                 tracing::error!(%jid, %error, "the outcome of a job could not be written");
             }
+
             jobs.lock().remove(&jid);
+
             // An agent that is gone finds the outcome in the outbox.
             let _ = ended.send(jid);
         });

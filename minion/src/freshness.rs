@@ -57,6 +57,7 @@ impl Freshness {
         if is_known || (is_asked && !begins) {
             return None;
         }
+
         self.asked = Some(now);
         Some(self.nonce.get_or_insert_with(|| (draw(), now)).0)
     }
@@ -72,6 +73,7 @@ impl Freshness {
         if self.newest.is_some_and(|answer| proof.verify(ca, &answer.nonce).is_ok()) {
             return Ok(());
         }
+
         let Newest { master_list, age_seconds_max, .. } = proof.verify(ca, &nonce)?;
         let counts_for = Duration::from_secs(age_seconds_max).max(COUNTS_FOR_MIN);
         *self = Self {
@@ -125,6 +127,7 @@ mod tests {
         let ca = Identity::from_seed([1; 32]);
         let mut freshness = Freshness::default();
         assert!(!freshness.is_newest((1, 3), HOUR));
+
         let nonce = freshness.question(true, HOUR, || [9; 32]).expect("it has just started");
         assert_eq!(freshness.question(false, HOUR, || [8; 32]), None, "it was asked a moment ago");
         assert_eq!(
@@ -132,6 +135,7 @@ mod tests {
             Some(nonce),
             "another master is asked the same"
         );
+
         let recorded = proof([5; 32], (1, 3), &ca);
         assert_eq!(freshness.handle_proof(&ca.public_key(), &recorded), Err(FreshnessError::Nonce));
         freshness.handle_proof(&ca.public_key(), &proof(nonce, (1, 3), &ca)).expect("genuine");
@@ -156,12 +160,14 @@ mod tests {
             let held_back = proof_for(setting, nonce, (1, 3), &ca);
             let late = end - Duration::from_secs(1);
             assert_eq!(freshness.question(true, late, || [8; 32]), Some(nonce));
+
             freshness.handle_proof(&ca.public_key(), &held_back).expect("genuine");
             assert_eq!(
                 freshness.question(false, late, || [8; 32]),
                 Some([8; 32]),
                 "an old answer is renewed at once"
             );
+
             freshness.handle_proof(&ca.public_key(), &held_back).expect("a repetition");
             assert!(
                 freshness.is_newest((1, 3), late) && !freshness.is_newest((1, 3), end),

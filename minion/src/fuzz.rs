@@ -37,6 +37,7 @@ fn fuzz_journal() {
         Entry::Settled { jid: jid(2) },
         Entry::Refused { jid: jid(3), expires: testing::time(9), reason: "full".into() },
     ];
+
     let disk = Arc::new(MemoryDisk::default());
     let (mut journal, mut ledger, _) = Journal::open(disk.clone(), path.into()).expect("opens");
     for (count, entry) in entries.iter().enumerate() {
@@ -45,6 +46,7 @@ fn fuzz_journal() {
         let bytes = disk.read(path, 1 << 20).expect("read").expect("there");
         saltern_wire::keep!("journal", &format!("records-{count}"), bytes);
     }
+
     saltern_wire::fuzz!("journal", |bytes: &[u8]| {
         let disk = Arc::new(MemoryDisk::default());
         disk.replace(path, bytes).expect("written");
@@ -80,6 +82,7 @@ fn fuzz_outbox_file() {
             disk.read(&path, 1 << 20).expect("read").expect("there")
         );
     }
+
     saltern_wire::fuzz!("outbox_file", |bytes: &[u8]| {
         let disk = Arc::new(MemoryDisk::default());
         disk.replace(&path, bytes).expect("written");
@@ -123,6 +126,7 @@ fn fuzz_dir_files() {
         revisions: None,
         host: None,
     };
+
     let master_list = KeptMasterList {
         ca: testing::ca().public_key(),
         master_list: testing::master_list(3, 1, &[1, 2]),
@@ -136,6 +140,7 @@ fn fuzz_dir_files() {
     );
     saltern_wire::keep!("dir_files", "started", encode(&work));
     saltern_wire::keep!("dir_files", "directory", encode(&master_list));
+
     saltern_wire::fuzz!("dir_files", |bytes: &[u8]| {
         let disk = Arc::new(MemoryDisk::default());
         for name in ["born", "facts", "directory", "grains"] {
@@ -190,6 +195,7 @@ impl Offers {
                 all.push((number, testing::offer(&job, &testing::master(master))));
             }
         }
+
         let mut other = testing::job(7, "cmd.run");
         other.targets = roaring::RoaringBitmap::from_iter([6]);
         let mut old = testing::job(8, "cmd.run");
@@ -198,6 +204,7 @@ impl Offers {
         for job in [&other, &old, &pure] {
             all.push((JOBS, testing::offer(job, &testing::master(1))));
         }
+
         all.push((JOBS, testing::offer(&testing::job(0, "cmd.run"), &testing::master(99))));
         Self(all)
     }
@@ -282,6 +289,7 @@ impl Scene {
             let parts = saltern_wire::job::ReturnPart::split(jid, &interrupted("cmd.run"));
             parts.map_or(Loaded::Unreadable, Loaded::Parts)
         };
+
         while let Some((parts, flight)) = self.delivery.next_call(usize::MAX, load) {
             let verdicts = vec![Recorded::Committed; parts.len()];
             let settled = self.delivery.handle_recorded(&flight, &verdicts);
@@ -344,6 +352,7 @@ fn fuzz_agent_rules() {
     saltern_wire::keep!("agent_rules", "once", [0, 0, 5, 0, 6, 0, 0, 1, 7, 0, 0, 0]);
     saltern_wire::keep!("agent_rules", "full", [4, 2, 4, 2, 0, 2, 7, 0, 0, 2, 3, 5, 0, 0]);
     saltern_wire::keep!("agent_rules", "lost", [0, 0, 11, 0, 0, 0, 8, 9, 0, 0, 9, 3, 0, 4]);
+
     saltern_wire::fuzz!("agent_rules", |bytes: &[u8]| {
         let mut scene = Scene::new();
         // Longer tests are the same steps again; each costs a signature.

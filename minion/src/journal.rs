@@ -102,10 +102,12 @@ impl Journal {
                 (health, if read.clean { read.entries.len() } else { usize::MAX })
             }
         };
+
         let mut journal = Self { disk, path, records, suspect: false };
         if records == usize::MAX || health == Health::New {
             journal.rewrite(&ledger)?;
         }
+
         Ok((journal, ledger, health))
     }
 
@@ -124,6 +126,7 @@ impl Journal {
         if self.suspect {
             return self.rewrite(ledger);
         }
+
         let mut bytes = Vec::new();
         entries.iter().for_each(|entry| put(&mut bytes, entry));
         self.suspect = true;
@@ -132,6 +135,7 @@ impl Journal {
             .map_err(|source| JournalError { path: self.path.clone(), source })?;
         self.suspect = false;
         self.records += entries.len();
+
         // Both the long file and the short one hold the entries now. Want of room for the short one
         // must not stop the job that makes room.
         if self.is_long(ledger)
@@ -140,6 +144,7 @@ impl Journal {
             tracing::warn!(%error, "the journal could not be compacted");
             self.suspect = !crate::reserve::is_full(&error.source);
         }
+
         Ok(())
     }
 
@@ -198,6 +203,7 @@ fn scan(bytes: &[u8]) -> Scan {
             }
         }
     }
+
     read.damaged |= !is_torn(&bytes[good_until..]);
     read
 }
@@ -215,6 +221,7 @@ fn is_torn(end: &[u8]) -> bool {
     let Some(header) = end.get(..HEADER_BYTES) else { return true };
     let body = &end[HEADER_BYTES..];
     let len = header[2..6].iter().rev().fold(0_usize, |len, byte| (len << 8) | usize::from(*byte));
+
     // A body that fits its checksum is whole, whatever the length says.
     len <= RECORD_BYTES_MAX && body.len() < len && blake3::hash(body).as_bytes()[..8] != header[6..]
 }
@@ -225,10 +232,12 @@ fn record_at(bytes: &[u8]) -> Option<(Entry, usize)> {
     if header[..2] != MAGIC {
         return None;
     }
+
     let len = u32::from_le_bytes(header[2..6].try_into().ok()?) as usize;
     if len > RECORD_BYTES_MAX {
         return None;
     }
+
     let body = bytes.get(HEADER_BYTES..HEADER_BYTES + len)?;
     if blake3::hash(body).as_bytes()[..8] != header[6..] {
         return None;
@@ -276,6 +285,7 @@ mod tests {
         write(&disk, 0..3);
         let whole = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
         write(&disk, 3..4);
+
         let longer = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
         for cut in whole.len()..longer.len() {
             disk.replace(Path::new("/j"), &longer[..cut]).expect("written");
@@ -297,6 +307,7 @@ mod tests {
         disk.replace(Path::new("/j"), &bent).expect("written");
         let (_, ledger, health) = Journal::open(disk.clone(), "/j".into()).expect("opens");
         assert_eq!((ledger.len(), health), (4, Health::Damaged));
+
         let (_, ledger, health) = Journal::open(disk, "/j".into()).expect("opens");
         assert_eq!(
             (health, ledger.is_lost()),
@@ -309,6 +320,7 @@ mod tests {
     fn no_flipped_bit_goes_unnoticed_and_the_bytes_are_kept_for_people() {
         let disk = Arc::new(MemoryDisk::default());
         write(&disk, 0..2);
+
         let bytes = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
         for bit in 0..bytes.len() * 8 {
             let mut bent = bytes.clone();
@@ -321,6 +333,7 @@ mod tests {
                 "bit {bit} of {}",
                 bytes.len() * 8
             );
+
             assert_eq!(
                 disk.read(Path::new("/j.damaged"), 1 << 20).expect("read"),
                 Some(bent),
@@ -336,6 +349,7 @@ mod tests {
         disk.tear_next_write();
         ledger.apply(&accepted(1));
         assert!(journal.append(&[accepted(1)], &ledger).is_err());
+
         ledger.retract(jid(1));
         ledger.apply(&accepted(2));
         journal.append(&[accepted(2)], &ledger).expect("written");
@@ -351,6 +365,7 @@ mod tests {
             ledger.apply(&accepted(1));
             journal.append(&[accepted(1)], &ledger).expect("written");
         }
+
         let len = disk.read(Path::new("/j"), 1 << 30).expect("read").expect("there").len();
         assert!(len < 200_000, "{len} bytes for one job");
     }

@@ -253,6 +253,7 @@ impl Ledger {
             }
             !gone
         });
+
         if self.jobs.len() > JOBS_MAX {
             let mut closed: Vec<(LogicalTime, JobId)> = self
                 .jobs
@@ -261,6 +262,7 @@ impl Ledger {
                 .map(|(jid, known)| (known.expires(), *jid))
                 .collect();
             closed.sort();
+
             // A tenth more than necessary, so that this does not happen with every job.
             for (expires, jid) in
                 closed.into_iter().take(self.jobs.len() - JOBS_MAX + JOBS_MAX / 10)
@@ -269,6 +271,7 @@ impl Ledger {
                 self.jobs.remove(&jid);
             }
         }
+
         self.floor_expires = floor;
         before - self.jobs.len()
     }
@@ -280,6 +283,7 @@ impl Ledger {
         if self.lost {
             entries.push(Entry::Lost);
         }
+
         for (jid, known) in &self.jobs {
             let jid = *jid;
             match known.clone() {
@@ -300,6 +304,7 @@ impl Ledger {
                 }
             }
         }
+
         entries
     }
 }
@@ -326,9 +331,11 @@ mod tests {
         for hours in [0, 1, 2] {
             ledger.apply(&accepted(hours));
         }
+
         for hours in [0, 1] {
             ledger.apply(&Entry::Settled { jid: JobId::mint(at(hours), 1) });
         }
+
         assert_eq!(ledger.forget(at(25)), 0, "it may still be offered");
         assert_eq!(ledger.forget(at(26)), 1);
         assert!(ledger.get(JobId::mint(at(0), 1)).is_none());

@@ -146,19 +146,23 @@ impl MineValues {
                 return Err(MineError::Large { function: function.clone(), len });
             }
         }
+
         if self.pending.len() + values.len() > PENDING_MAX {
             return Err(MineError::Full);
         }
+
         let mut file = self.file.clone();
         for (function, value) in &values {
             if value.is_some() {
                 file.names.insert(function.clone());
             }
         }
+
         let last = self.next + values.len() as u64;
         if last > file.reserved {
             file.reserved = last + COUNTER_BLOCK;
         }
+
         self.keep(file)?;
         let mut wanted = BTreeMap::new();
         for (function, value) in values {
@@ -167,6 +171,7 @@ impl MineValues {
             wanted.insert(function.clone(), stamp);
             self.pending.insert(function, Pending { value, stamp, in_flight: false });
         }
+
         Ok(wanted)
     }
 
@@ -190,11 +195,13 @@ impl MineValues {
             if !reports.is_empty() && bytes > CALL_BYTES_MAX {
                 break;
             }
+
             pending.in_flight = true;
             let value = pending.value.clone();
             let stamp = pending.stamp;
             reports.push(MineReport { function: function.clone(), value, stamp });
         }
+
         (!reports.is_empty()).then_some(reports)
     }
 
@@ -207,6 +214,7 @@ impl MineValues {
             else {
                 continue;
             };
+
             match &pending.value {
                 Some(value) => drop(self.committed.insert(function.clone(), digest(value))),
                 None => {
@@ -216,14 +224,17 @@ impl MineValues {
             }
             self.pending.remove(function);
         }
+
         if let Err(error) = self.keep(file) {
             tracing::warn!(%error, "the names of deleted mine values are kept for now");
         }
+
         for (wanted, _) in &mut self.waiters {
             wanted.retain(|function, stamp| {
                 !stamps.iter().any(|(done, at)| done == function && at >= stamp)
             });
         }
+
         self.answer();
     }
 
@@ -246,6 +257,7 @@ impl MineValues {
                 self.pending.remove(function);
             }
         }
+
         let hit = |wanted: &BTreeMap<String, MineStamp>| {
             stamps.iter().any(|(function, stamp)| wanted.get(function) == Some(stamp))
         };
@@ -327,6 +339,7 @@ mod tests {
         assert!(matches!(first_done.try_recv(), Ok(Ok(()))));
         assert!(second_done.try_recv().is_err(), "the newer value is not committed yet");
         assert!(values.is_current("f", &json!(2)) && !values.is_current("f", &json!(1)));
+
         let new = values.next_call().expect("waits");
         assert_eq!(new[0].value, Some(json!(2)));
         values.handle_done(&stamps(&new));
@@ -340,9 +353,11 @@ mod tests {
         values(&disk).report(vec![("f".into(), Some(json!(1)))], None);
         let mut values = values(&disk);
         assert_eq!(values.names(), ["f"]);
+
         values.report(vec![("f".into(), None)], None);
         let reports = values.next_call().expect("waits");
         assert_eq!(reports[0].value, None);
+
         values.handle_done(&stamps(&reports));
         assert!(values.names().is_empty());
     }

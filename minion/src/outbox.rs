@@ -46,6 +46,7 @@ pub fn write(
     if body.len() > RETURN_BYTES_MAX {
         body = encode(&oversized(outcome, body.len()));
     }
+
     let mut bytes = blake3::hash(&body).as_bytes().to_vec();
     bytes.extend_from_slice(&body);
     let path = dir.join(jid.to_string());
@@ -67,6 +68,7 @@ fn oversized(outcome: &Outcome, len: usize) -> Outcome {
          Write large results to a file and return its name.",
         outcome.retcode
     );
+
     Outcome {
         success: false,
         retcode: outcome.retcode.max(1),
@@ -101,6 +103,7 @@ impl Outbox {
         if self.files.contains_key(&jid) {
             return Ok(true);
         }
+
         let path = self.dir.join(jid.to_string());
         let read =
             self.disk.read(&path, FILE_BYTES_MAX).map_err(|source| OutboxError { path, source })?;
@@ -132,8 +135,10 @@ impl Outbox {
         if let Some(parts) = parts_of(jid, &bytes) {
             return Ok(parts);
         }
+
         tracing::error!(jid = %jid, path = %path.display(), "an outcome on disk is damaged and was set aside");
         self.set_aside(jid)?;
+
         let outcome = Outcome {
             kind: OutcomeKind::Interrupted,
             success: false,
@@ -143,6 +148,7 @@ impl Outbox {
             ),
             duration_ms: 0,
         };
+
         self.put(jid, &outcome)?;
         Ok(ReturnPart::split(jid, &outcome).unwrap_or_default())
     }
@@ -231,9 +237,11 @@ mod tests {
         let mut outbox = Outbox::open(disk.clone(), dir.into()).expect("opens");
         assert_eq!(outbox.jobs().collect::<Vec<_>>(), [jid(1), jid(2)]);
         assert_eq!(value_of(&outbox.load(jid(2)).expect("read")), outcome("b"));
+
         let bytes = outbox.bytes();
         outbox.remove(jid(1)).expect("removed");
         assert!(outbox.bytes() < bytes && outbox.bytes() > 0);
+
         let again = Outbox::open(disk, dir.into()).expect("opens");
         assert_eq!(
             (again.jobs().collect::<Vec<_>>(), again.bytes()),
@@ -252,6 +260,7 @@ mod tests {
         bytes[last] ^= 1;
         disk.replace(&path, &bytes).expect("bent");
         assert_eq!(value_of(&outbox.load(jid(1)).expect("read")).kind, OutcomeKind::Interrupted);
+
         let aside = disk.read(&path.with_extension("aside"), 1 << 20).expect("read");
         assert_eq!(aside, Some(bytes), "kept for people");
     }

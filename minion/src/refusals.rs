@@ -37,6 +37,7 @@ impl Refusals {
             row.untold += 1;
             return None;
         }
+
         row.told = Some(now);
         Some(std::mem::take(&mut row.untold))
     }
@@ -133,6 +134,7 @@ mod tests {
         for millis in 0..25_000 {
             told.extend(refusals.count("job_signature", Duration::from_millis(millis)));
         }
+
         assert_eq!(told, [0, 9_999, 9_999], "three lines, which say what they stand for");
         assert_eq!(
             refusals.count("job_malformed", Duration::from_secs(25)),

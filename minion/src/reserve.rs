@@ -84,12 +84,14 @@ impl Reserve {
     fn refill(&self, dir: &Directory) -> Result<()> {
         // The root is not made anew: key and journal went with it.
         access(dir.root(), Access::WRITE_OK)?;
+
         for path in [dir.outbox(), dir.jobs(), self.dir.clone()] {
             if !path.is_dir() {
                 self.make_dir(&path)?;
             }
             access(&path, Access::WRITE_OK)?;
         }
+
         for file in self.files().filter(|file| !file.exists()) {
             // Bytes that no file system can compress or share.
             let mut bytes = vec![0; FILE_BYTES];
@@ -99,9 +101,11 @@ impl Reserve {
                 .fill(&mut bytes);
             std::fs::write(&file, bytes).inspect_err(|_| drop(std::fs::remove_file(&file)))?;
         }
+
         let disk = statvfs(dir.root())?;
         let blocks =
             if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
+
         // A file system that does not count blocks or inodes says that it has none at all.
         if disk.f_files > 0 && disk.f_favail < FILES_PER_JOB as u64 {
             return Err(std::io::Error::new(ErrorKind::StorageFull, "No inodes left on device"));
@@ -109,6 +113,7 @@ impl Reserve {
         if disk.f_blocks > 0 && blocks.saturating_mul(disk.f_frsize) < FILE_BYTES as u64 {
             return Err(rustix::io::Errno::NOSPC.into());
         }
+
         Ok(())
     }
 

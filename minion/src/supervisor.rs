@@ -102,6 +102,7 @@ impl Executor for Supervised {
         command.arg("supervise").arg("--data-dir").arg(self.dir.root());
         command.env(JOB_VARIABLE, jid.to_string());
         command.stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(false);
+
         let mut child = command.spawn()?;
         let stdin = child.stdin.take();
         self.tasks.spawn(async move {
@@ -110,14 +111,17 @@ impl Executor for Supervised {
             {
                 tracing::error!(%jid, %error, "the supervisor did not take its work");
             }
+
             match child.wait().await {
                 Ok(status) if status.success() => tracing::debug!(%jid, "the supervisor is done"),
                 Ok(status) => tracing::warn!(%jid, %status, "the supervisor died"),
                 Err(error) => tracing::error!(%jid, %error, "the supervisor cannot be waited for"),
             }
+
             // An agent that is gone finds the outcome in the outbox.
             let _ = ended.send(jid);
         });
+
         Ok(())
     }
 
@@ -128,6 +132,7 @@ impl Executor for Supervised {
             // Not an encoded `Work`: the file only says that the job must not start any more.
             self.dir.disk().replace(&path, b"void")?;
         }
+
         drop(lock);
         Ok(false)
     }
@@ -153,6 +158,7 @@ impl Executor for Supervised {
         if self.free_lock(jid)?.is_some() {
             return Ok(false);
         }
+
         // The lock is held, so the pid that its holder wrote is that of a living process.
         let pid = self.started(jid).and_then(|work| Pid::from_raw(i32::try_from(work.pid).ok()?));
         let Some(pid) = pid else { return Ok(false) };
@@ -211,22 +217,26 @@ pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), Supe
     let Some(lock) = try_lock(&dir, jid).map_err(disk_error(path.clone()))? else {
         return Err(SuperviseError::Started(jid));
     };
+
     let path = dir.job_started(jid);
     let found = dir.disk().read(&path, WORK_BYTES_MAX as u64).map_err(disk_error(path.clone()))?;
     if found.is_some() {
         return Err(SuperviseError::Started(jid));
     }
+
     // From here on a second SIGTERM handler would be too late: a job that started has to have an
     // outcome.
     let mut term = signal(SignalKind::terminate()).map_err(disk_error("SIGTERM".into()))?;
     let (grains, settings) = work.host.take().unwrap_or_default();
     work.pid = std::process::id();
+
     if let Err(error) = dir.disk().replace(&path, &encode(&work)) {
         let text = format!("the job was not started, because its mark cannot be written: {error}");
         let outcome = modules::outcome(&work.function, Err(FunctionError::Failed(text)), 0);
         keep(&dir, jid, &outcome).await?;
         return Ok(());
     }
+
     let context = Context {
         id: work.minion.clone(),
         job: Some(jid),
@@ -234,6 +244,7 @@ pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), Supe
         clock,
         output_bytes_max: cast::saturating::<usize>(work.output_bytes_max),
     };
+
     let masters = Arc::new(Socket::of(dir.root()));
     let site = Site {
         masters: Some(masters),
@@ -241,6 +252,7 @@ pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), Supe
         ..Site::local(dir.root().into())
     };
     fault_point!("job.run.before");
+
     let outcome = tokio::select! {
         biased;
         _ = term.recv() => {
@@ -249,6 +261,7 @@ pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), Supe
         }
         outcome = saltern_states::run(context, settings, site, work.invocation()) => outcome,
     };
+
     fault_point!("job.run.after");
     keep(&dir, jid, &outcome).await?;
     drop(lock);
@@ -266,6 +279,7 @@ async fn keep(dir: &Directory, jid: JobId, outcome: &Outcome) -> Result<(), Supe
         if !dir.root().is_dir() {
             return Err(error.into());
         }
+
         // The agent that would read it may be gone.
         let _ = writeln!(
             io::stderr(),

@@ -114,6 +114,7 @@ pub(crate) fn master_list(generation: u64, version: u64, masters: &[u64]) -> Sig
             role: saltern_wire::master::Role::Voter,
         }
     };
+
     let masters = masters.iter().map(record).collect();
     Signed::new(
         &MasterList {

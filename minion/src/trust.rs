@@ -119,6 +119,7 @@ impl Trust {
         if found != self.pinned {
             return Err(MasterListError::Ca { found, pinned: self.pinned });
         }
+
         let new = signed.verify(&ca)?;
         if let Some(old) = &self.master_list {
             if !new.replaces(old) {
@@ -131,6 +132,7 @@ impl Trust {
                 return Ok(None);
             }
         }
+
         self.ca = Some(ca);
         self.master_list = Some(new);
         Ok(Some(KeptMasterList { ca, master_list: signed.clone() }))
@@ -157,11 +159,13 @@ impl Trust {
         peeked: &Job,
     ) -> Result<Verified<Job>, JobRefusal> {
         let Some(master_list) = &self.master_list else { return Err(JobRefusal::NoMasterList) };
+
         // One that left is believed for what it took before: it reaches this minion through a
         // master that is still one.
         let Some(signer) = master_list.signer(peeked.master) else {
             return Err(JobRefusal::Signer(peeked.master));
         };
+
         let job = signed.verify(signer).map_err(|error| match error {
             SignatureError::Key | SignatureError::Forged => JobRefusal::Forged(peeked.master),
             SignatureError::Codec(error) => JobRefusal::Malformed(error.to_string()),
@@ -169,12 +173,14 @@ impl Trust {
         if job.cluster != master_list.cluster {
             return Err(JobRefusal::Cluster(job.cluster));
         }
+
         if job.generation < master_list.generation {
             return Err(JobRefusal::Generation {
                 found: job.generation,
                 lowest: master_list.generation,
             });
         }
+
         Ok(job)
     }
 }

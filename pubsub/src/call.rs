@@ -92,8 +92,10 @@ async fn handshake(
     if let Some(slot) = Slot::from_bytes(&answer) {
         return Err(SessionError::Slot { peer, slot });
     }
+
     let (proof, established) = initiator.handle_answer(&answer).map_err(refuse)?;
     link.sender.send(proof.into()).await?;
+
     Ok(Session {
         certificate: established.peer.certificate,
         ca: established.peer.ca,

@@ -58,6 +58,7 @@ impl Congestion {
 
         let mut outcome = self.outcome.lock();
         outcome.refusal = selected.err().map(|error| describe_refusal(algorithm, &error));
+
         if !outcome.logged
             && let Some(refusal) = &outcome.refusal
         {

@@ -72,6 +72,7 @@ impl Disk for SystemDisk {
         before_rename: &mut dyn FnMut() -> Result<()>,
     ) -> Result<()> {
         let temporary = temporary(path);
+
         // Remove what an interrupted write left. The file is created anew and no link is followed:
         // the directory's owner may have fewer privileges than this process, and must not be able
         // to make it overwrite another file.
@@ -79,6 +80,7 @@ impl Disk for SystemDisk {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(at(&temporary)(error)),
             Ok(()) | Err(_) => {}
         }
+
         let mut options = OpenOptions::new();
         let mut file = options
             .write(true)
@@ -87,6 +89,7 @@ impl Disk for SystemDisk {
             .open(&temporary)
             .map_err(at(&temporary))?;
         let written = file.write_all(bytes).and_then(|()| file.sync_all());
+
         // Half a file would hold the last room of a full disk.
         written.inspect_err(|_| drop(std::fs::remove_file(&temporary))).map_err(at(&temporary))?;
         before_rename()?;
@@ -97,6 +100,7 @@ impl Disk for SystemDisk {
     fn append(&self, path: &Path, bytes: &[u8]) -> Result<()> {
         let mut options = OpenOptions::new();
         options.append(true).mode(0o600);
+
         let (mut file, created) = match options.open(path) {
             Ok(file) => (file, false),
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -104,10 +108,12 @@ impl Disk for SystemDisk {
             }
             Err(error) => return Err(at(path)(error)),
         };
+
         file.write_all(bytes).map_err(at(path))?;
         if !planted::is(Planted::JournalNotFsynced) {
             file.sync_data().map_err(at(path))?;
         }
+
         if created { sync_dir(dir_of(path)) } else { Ok(()) }
     }
 
@@ -125,6 +131,7 @@ impl Disk for SystemDisk {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             Err(error) => return Err(at(dir)(error)),
         };
+
         let mut names = Vec::new();
         for entry in entries {
             let entry = entry.map_err(at(dir))?;
@@ -136,6 +143,7 @@ impl Disk for SystemDisk {
                 names.push(name);
             }
         }
+
         names.sort();
         Ok(names)
     }
@@ -144,6 +152,7 @@ impl Disk for SystemDisk {
         if dir.is_dir() {
             return Ok(());
         }
+
         let parent = dir_of(dir);
         self.make_dir(parent)?;
         match DirBuilder::new().mode(0o700).create(dir) {
@@ -170,10 +179,12 @@ mod tests {
         let disk = SystemDisk;
         let file = dir.join("x");
         assert_eq!(disk.list(&dir).expect("list"), Vec::<String>::new());
+
         disk.make_dir(&dir).expect("make");
         disk.make_dir(&dir).expect("make again");
         assert_eq!((mode(&dir), mode(dir.parent().expect("parent"))), (0o700, 0o700));
         assert_eq!(disk.read(&file, 10).expect("read"), None);
+
         disk.replace(&file, b"one").expect("replace");
         disk.replace(&file, b"two").expect("replace");
         disk.append(&file, b" three").expect("append");
@@ -181,6 +192,7 @@ mod tests {
         assert_eq!((mode(&file), mode(&dir.join("log"))), (0o600, 0o600));
         assert_eq!(disk.read(&file, 9).expect("read").as_deref(), Some(b"two three".as_slice()));
         assert_eq!(disk.read(&file, 8).expect_err("too long").kind(), ErrorKind::FileTooLarge);
+
         std::fs::write(temporary(&file), b"torn").expect("a crash left this");
         assert_eq!(disk.list(&dir).expect("list"), ["log", "x"]);
         disk.remove(&file).expect("remove");

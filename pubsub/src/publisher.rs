@@ -63,6 +63,7 @@ impl Publisher {
             stream: old.stream,
             key: draw(&*self.entropy),
         };
+
         self.sealer = FrameSealer::new(key.clone(), self.identity.clone());
         key
     }

@@ -113,6 +113,7 @@ impl Caller {
         link.sender.send(answer.into()).await?;
         let asked = clock.monotonic();
         let proof = link.receiver.recv().await?;
+
         let began = clock.monotonic();
         let established = responder.handle_proof(&proof).map_err(refuse)?;
         let worked = answering + clock.monotonic().saturating_sub(began);

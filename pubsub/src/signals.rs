@@ -128,6 +128,7 @@ fn log_threads() {
         Ok(threads) => threads,
         Err(error) => return tracing::warn!(%error, "cannot list the threads in /proc/self/task"),
     };
+
     for thread in threads.flatten() {
         let directory = thread.path();
         let status = read_trimmed(&directory.join("status"));

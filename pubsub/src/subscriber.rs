@@ -126,6 +126,7 @@ impl Subscriber {
             Ok(broadcast) => return self.ready.push_back(broadcast),
             Err(error) => error,
         };
+
         match error {
             OpenError::UnknownEpoch { epoch, newest }
                 if epoch > newest && self.parked_bytes + frame.len() <= PARKED_BYTES_MAX =>
@@ -143,6 +144,7 @@ impl Subscriber {
             OpenError::Forged { .. } | OpenError::Sealed { .. } => self.refused.forged += 1,
             OpenError::Replayed { .. } => self.refused.replayed += 1,
         }
+
         // Every refusal is counted but few are logged, so that an attacker cannot flood the log.
         let total = self.refused.total();
         if total.is_power_of_two() {

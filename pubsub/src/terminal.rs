@@ -12,6 +12,7 @@ pub fn ask_secret(prompt: &str) -> io::Result<Zeroizing<String>> {
     if !isatty(&terminal) {
         return Err(io::Error::new(io::ErrorKind::Unsupported, "there is no terminal to ask on"));
     }
+
     let shown = tcgetattr(&terminal)?;
     let mut hidden = shown.clone();
     hidden.local_modes.remove(LocalModes::ECHO);
@@ -19,6 +20,7 @@ pub fn ask_secret(prompt: &str) -> io::Result<Zeroizing<String>> {
     tcsetattr(&terminal, OptionalActions::Flush, &hidden)?;
     let mut line = Zeroizing::new(String::new());
     let read = BufReader::new(&terminal).read_line(&mut line);
+
     // Shown again whatever was read; an error of the reading says more.
     let restored = tcsetattr(&terminal, OptionalActions::Flush, &shown);
     (&terminal).write_all(b"\n")?;

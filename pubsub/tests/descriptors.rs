@@ -83,6 +83,7 @@ async fn a_connection_costs_a_master_one_descriptor() {
     const EACH: usize = 40;
     let (_transport, mut listener, fanout) = ports(ConnectionLimits::default()).await;
     let before = settled().await;
+
     let mut held = Vec::new();
     for number in 0..EACH {
         held.push((
@@ -94,9 +95,11 @@ async fn a_connection_costs_a_master_one_descriptor() {
         let subscription = [&[0, 17, 1], &capability.0[..]].concat();
         held.push((connect(&fanout.address(), &[hello("SUB"), subscription].concat()).await, None));
     }
+
     until("all are welcome", || fanout.subscribers() == EACH).await;
     let connections = 2 * EACH;
     let more = settled().await - before;
+
     // The other ends are in this process, too.
     assert_eq!(more, 2 * connections, "{connections} connections");
 }
@@ -109,6 +112,7 @@ async fn a_connection_costs_a_minion_one_descriptor() {
     let mut links = Vec::new();
     let mut subscriptions = Vec::new();
     let mut before = 0;
+
     // The first one opens the sockets that all of them share.
     for number in 0..=EACH {
         let address = listener.address();
@@ -122,8 +126,10 @@ async fn a_connection_costs_a_minion_one_descriptor() {
             before = settled().await;
         }
     }
+
     let connections = 2 * EACH;
     let more = settled().await - before;
+
     // The master's ends are in this process, too.
     assert_eq!(more, 2 * connections, "{connections} connections");
 }
@@ -147,6 +153,7 @@ async fn descriptors_come_back_and_their_lack_is_survived() {
         handshake_timeout: Duration::from_secs(2),
         ..ConnectionLimits::default()
     };
+
     let (transport, mut listener, fanout) = ports(limits).await;
     let mut round = 0;
     let mut before = 0;
@@ -159,6 +166,7 @@ async fn descriptors_come_back_and_their_lack_is_survived() {
             attack(&listener.address()).await;
             attack(&fanout.address()).await;
         }
+
         until("subscribers leave", || fanout.subscribers() == 0).await;
         let now = settled().await;
         if round == 1 {
@@ -167,6 +175,7 @@ async fn descriptors_come_back_and_their_lack_is_survived() {
                 "{before} descriptors after the first round, {now} after the second"
             );
         }
+
         (before, round) = (now, round + 1);
     }
 
@@ -174,20 +183,24 @@ async fn descriptors_come_back_and_their_lack_is_survived() {
     let was = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     let tight = rustix::process::Rlimit { current: Some(before as u64 + 40), ..was };
     let mut flood = Vec::new();
+
     // Sockets are made while there is room and connected when there is none.
     for _ in 0..60 {
         let socket = tokio::net::TcpSocket::new_v4().expect("socket");
         flood.push(socket);
     }
+
     rustix::process::setrlimit(rustix::process::Resource::Nofile, tight).expect("a lower limit");
     let address = format!("127.0.0.1:{}", listener.address().port()).parse().expect("address");
     let mut connected = Vec::new();
     for socket in flood {
         connected.push(socket.connect(address).await.expect("the kernel completes it"));
     }
+
     let counters = transport.counters();
     until("accepting fails", || counters.accept_failed.load(Relaxed) > 0).await;
     assert!(counters.accept_failed.load(Relaxed) < 100, "accepting rests between failures");
+
     drop(connected);
     rustix::process::setrlimit(rustix::process::Resource::Nofile, was).expect("the old limit");
     serve_one(&transport, &mut *listener).await;

@@ -82,6 +82,7 @@ fn apply_single(bencher: Bencher<'_, '_>, engine: &str) {
     let names: Vec<String> = (0..GROUP).map(|number| format!("minion-{number}")).collect();
     world.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
     let state = world.state.clone();
+
     let mut counter = 0;
     let bencher = bencher.counter(ItemsCount::new(GROUP)).with_inputs(|| {
         counter += 1;
@@ -105,6 +106,7 @@ fn decode(bencher: Bencher<'_, '_>) {
         command: record(jid),
         actor: None,
     };
+
     let bytes = saltern_wire::encode(&proposal);
     bencher
         .counter(ItemsCount::new(RETURNS))

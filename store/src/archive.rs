@@ -99,16 +99,19 @@ impl Export {
                     wrong = Some(error);
                     return ControlFlow::Break(());
                 }
+
                 *rows.entry(table).or_default() += 1;
                 let flow = visit(table.name(), key, value);
                 ended = flow.is_break();
                 flow
             });
+
             self.health.noted(visited.and_then(|()| wrong.map_or(Ok(()), Err)))?;
             if ended {
                 return Ok(None);
             }
         }
+
         Ok(Some(self.counts(&rows)))
     }
 

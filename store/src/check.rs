@@ -113,6 +113,7 @@ pub fn check<E: LogEntry>(engine: &dyn Engine, data_dir: &Path) -> Result<CheckR
     let _held = engine.hold(&data_dir.join(LOG))?;
     let mut report = CheckReport { items: Vec::new() };
     let marked = check_mark(engine, data_dir, &mut report);
+
     let log = check_log::<E>(engine, data_dir, marked.as_ref(), &mut report);
     let applied = check_state(engine, data_dir, &mut report)?;
     let snapshot = check_snapshots(engine, data_dir, &mut report)?;
@@ -125,11 +126,13 @@ pub fn check<E: LogEntry>(engine: &dyn Engine, data_dir: &Path) -> Result<CheckR
             applied,
             snapshot,
         };
+
         let fit = ends
             .check()
             .map(|()| ((), Verdict::Sound, "no entry is missing between them".to_owned()));
         report.take("log, state and snapshots together", fit);
     }
+
     Ok(report)
 }
 
@@ -144,6 +147,7 @@ fn check_mark(
         if engine.file_len(&path)?.is_none() {
             return Ok((None, Verdict::Absent, "no log was ever made here".to_owned()));
         }
+
         let found = mark::read(&path, &engine.read_file(&path, 0, mark::BYTES + 1)?)?;
         let of = format!("it says that the log had come to synced group {}", found.row.generation);
         let detail = match &found.torn {
@@ -172,6 +176,7 @@ fn check_log<E: LogEntry>(
             let (tail, standing) = Tail::<E>::load(kv.as_ref())?;
             (tail.begin(), standing)
         };
+
         match marked {
             Some(Some(row)) => row.check(&standing)?,
             Some(None) if !standing.is_empty() => {
@@ -180,15 +185,18 @@ fn check_log<E: LogEntry>(
             // A mark that is corrupt has been said to be.
             Some(None) | None => {}
         }
+
         let detail = match (first, standing.last) {
             (Some(first), Some((last, _))) => {
                 format!("entries {first} to {last}, synced group {}", standing.generation)
             }
             _ => format!("no entries, synced group {}", standing.generation),
         };
+
         let verdict = if standing.is_empty() { Verdict::Absent } else { Verdict::Sound };
         Ok((standing, verdict, detail))
     };
+
     report.take("the log", read())
 }
 
@@ -203,6 +211,7 @@ fn check_state(
         Ok(number) => number,
         Err(error) => return Ok(report.take::<u64>("the state", Err(error))),
     };
+
     let dirs: Vec<String> =
         engine.list(&dir)?.into_iter().filter(|name| name.starts_with(tables::DIR)).collect();
     let live = number.map(tables::dir_name);
@@ -213,13 +222,16 @@ fn check_state(
                 None => Ok((0, Verdict::Absent, "no state was ever made here".to_owned())),
             };
         };
+
         if !dirs.contains(live) {
             return match number {
                 Some(tables::FIRST) => Ok((0, Verdict::Absent, format!("{live} is not made yet"))),
                 _ => Err(tables::missing(&dir, live)),
             };
         }
+
         let kv = engine.open_read_only(&dir.join(live), Kind::State)?;
+
         // The index first: rows of a newer level are not judged.
         let index = Index::load(&kv)?;
         let rows = tables::verify(kv.as_ref())?;
@@ -229,6 +241,7 @@ fn check_state(
             format!("{rows} rows in {live}, applied up to entry {}", index.applied),
         ))
     };
+
     let applied = report.take("the state", read());
     for subdir in dirs.iter().filter(|dir| live.as_ref() != Some(*dir)) {
         report.add(
@@ -237,6 +250,7 @@ fn check_state(
             "an interrupted install has left it",
         );
     }
+
     Ok(applied)
 }
 
@@ -260,11 +274,13 @@ fn check_snapshots(
             );
             (manifest.applied, Verdict::Sound, detail)
         });
+
         if let Some(applied) = report.take(&format!("the snapshot {id}"), verified) {
             newest = newest.max(applied);
         }
         whole.push(id);
     }
+
     for name in &names {
         if !whole.iter().any(|id| {
             name.strip_prefix(*id).is_some_and(|rest| rest.is_empty() || rest == ".manifest")
@@ -276,5 +292,6 @@ fn check_snapshots(
             );
         }
     }
+
     Ok(newest)
 }

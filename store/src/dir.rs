@@ -63,6 +63,7 @@ impl<E: LogEntry> Stores<E> {
             applied: state.applied_index(),
             snapshot: snapshots.current().map_or(0, |snapshot| snapshot.manifest.applied),
         };
+
         health.noted(ends.check())?;
         if ends.lacks_snapshot(log.last_index()) {
             tracing::info!(
@@ -71,6 +72,7 @@ impl<E: LogEntry> Stores<E> {
             );
             snapshots.create(&state)?;
         }
+
         Ok(Self { log, state, snapshots, health })
     }
 }
@@ -105,6 +107,7 @@ impl Ends {
             );
             return Err(StoreError::corrupt("the log", cause));
         }
+
         if applied.max(snapshot) < purged {
             let newest = if snapshot == 0 {
                 "there is no snapshot".into()
@@ -117,6 +120,7 @@ impl Ends {
             );
             return Err(StoreError::corrupt("the state", cause));
         }
+
         Ok(())
     }
 }
@@ -134,6 +138,7 @@ mod tests {
         {
             assert!(ends.lacks_snapshot(last));
         }
+
         for (ends, last) in [
             (ends(0, 7, 0), Some(7)),
             (ends(8, 8, 8), None),
@@ -152,6 +157,7 @@ mod tests {
             applied,
             snapshot,
         };
+
         for sound in [
             ends(true, 0, 0, 0),
             ends(false, 10, 10, 0),
@@ -160,6 +166,7 @@ mod tests {
         ] {
             assert!(sound.check().is_ok());
         }
+
         for (gap, says) in [
             (ends(true, 0, 7, 0), "not even a vote"),
             (ends(false, 10, 9, 0), "no snapshot"),

@@ -70,6 +70,7 @@ mod tests {
         let newer = [[2].as_slice(), &checksum(2, b"entry").to_be_bytes(), b"entry"].concat();
         let refused = open_of("log entry 7", &newer).expect_err("of a newer build");
         assert!(matches!(refused, StoreError::Newer(_)), "{refused}");
+
         let text = refused.to_string();
         assert!(text.contains("log entry 7") && text.contains("format version 2"), "{text}");
         let mut bent = newer;
@@ -89,6 +90,7 @@ mod tests {
             bent[bit / 8] ^= 1 << (bit % 8);
             assert!(open(&bent).is_err(), "bit {bit}");
         }
+
         for len in 0..sealed.len() {
             assert!(open(&sealed[..len]).is_err(), "{len} bytes");
         }

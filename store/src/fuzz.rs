@@ -36,6 +36,7 @@ fn same_again<T: Encoded>(bytes: &[u8]) -> bool {
 fn fuzz_frame() {
     saltern_wire::keep!("frame", "entry", frame::seal(b"entry"));
     saltern_wire::keep!("frame", "empty", frame::seal(b""));
+
     saltern_wire::fuzz!("frame", |bytes: &[u8]| {
         assert_eq!(frame::open(&frame::seal(bytes)), Ok(bytes));
         let opened = frame::open(bytes);
@@ -57,9 +58,11 @@ fn fuzz_log_record() {
         "mine_report",
         "settings_set",
     ];
+
     for name in names {
         saltern_wire::keep!("log_record", name, fixture(&format!("proposal-1-{name}.bin")));
     }
+
     saltern_wire::fuzz!("log_record", |bytes: &[u8]| {
         // The two records of the log that are not the caller's.
         assert_eq!(log::parse_generation(bytes).is_ok(), bytes.len() == 8);
@@ -85,15 +88,18 @@ fn fuzz_state_row() {
     let disk = MemoryEngine::new();
     let dir = Path::new("state");
     disk.append_file(&dir.join("tables"), &fixture("state-1.bin")).expect("in memory");
+
     let kv = disk.open_read_only(dir, Kind::State).expect("a fixture");
     for found in Table::OF_STATE {
         let rows = kv.scan(found, &Span::all(), Direction::Forward, usize::MAX).expect("in memory");
+
         // Small ones say as much as large ones.
         let small = rows.iter().filter(|(_, row)| row.len() < 8192).take(ROWS_PER_TABLE);
         for (number, (key, row)) in small.enumerate() {
             let input = row_input(found, key, row).expect("a short key");
             saltern_wire::keep!("state_row", &format!("{}-{number}", found.name()), input);
         }
+
         // Every row of the fixture is one that a check takes.
         let checked = kv.verify(found, &mut |key, row| {
             table::check(found, key, row)
@@ -102,6 +108,7 @@ fn fuzz_state_row() {
         });
         checked.expect("in memory");
     }
+
     saltern_wire::fuzz!("state_row", |input: &[u8]| {
         split_row(input).is_some_and(|(found, key, row)| table::check(found, key, row).is_ok())
     });
@@ -116,8 +123,10 @@ fn fuzz_durable_mark() {
         purged: Some(88_000),
         committed: Some(vec![9; 50]),
     };
+
     saltern_wire::keep!("durable_mark", "full", saltern_wire::encode(&row(31_000)));
     saltern_wire::keep!("durable_mark", "empty", saltern_wire::encode(&MarkRow::default()));
+
     saltern_wire::fuzz!("durable_mark", |record: &[u8]| {
         // As it is: a whole file with these bytes, which no checksum vouches for.
         let mut file = record.to_vec();
@@ -150,12 +159,14 @@ fn fuzz_snapshot_manifest() {
         membership,
         chain: None,
     };
+
     let one = Manifest::new(at(42, None), vec![file("000017.sst")]);
     let files =
         vec![file("CURRENT"), file("MANIFEST-000005"), file("000017.sst"), file("OPTIONS-000009")];
     let four = Manifest::new(at(9000, Some(vec![2; 90])), files);
     saltern_wire::keep!("snapshot_manifest", "one", saltern_wire::encode(&one));
     saltern_wire::keep!("snapshot_manifest", "four", saltern_wire::encode(&four));
+
     saltern_wire::fuzz!("snapshot_manifest", |body: &[u8]| {
         drop(Manifest::decode(body));
         // A peer that sends a manifest can give it any checksum and any id.

@@ -90,6 +90,7 @@ mod tests {
         let health = StoreHealth::new();
         health.doubt(&StoreError::Broken);
         assert_eq!((health.cause(), health.is_lost()), (None, false));
+
         let noted: Result<(), _> = health.noted(Err(StoreError::corrupt("log entry 7", "a bit")));
         assert!(noted.is_err());
         health.clone().doubt(&StoreError::corrupt("log entry 8", "another bit"));
@@ -99,6 +100,7 @@ mod tests {
             health.cause()
         );
         assert_eq!(health.failure(), None);
+
         health.fail(&StoreError::Broken);
         assert!(health.failure().is_some() && health.is_lost());
     }

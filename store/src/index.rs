@@ -199,12 +199,15 @@ impl Index {
             audit: audit::head(kv)?,
             environments: environment::all(kv)?,
         };
+
         for record in key::all(kv)? {
             index.put_key(record);
         }
+
         for (jid, stand) in job::open(kv)? {
             index.put_open(jid, load_open(kv, jid, stand)?);
         }
+
         index.load_places(kv)?;
         Ok(index)
     }
@@ -217,6 +220,7 @@ impl Index {
                 batch.rests.insert(ordinal.0, time);
             }
         }
+
         for (time, subject) in timeline::all(kv, Due::More)? {
             if let Some(open) = self.open.get_mut(&job::parse_jid(&subject)?) {
                 open.more = Some(time);
@@ -275,6 +279,7 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: JobStatus) -> Result<OpenJob, 
     let intent =
         row.job.peek().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
     let holds = row.holds();
+
     let mut open = OpenJob {
         opened: row.opened,
         token: row.token,
@@ -293,6 +298,7 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: JobStatus) -> Result<OpenJob, 
         expected: row.expected,
         scope: row.scope,
     };
+
     let mut untouched = open.expected.clone();
     for (ordinal, row) in job::progress_of(kv, jid)? {
         untouched.remove(ordinal.0);
@@ -318,6 +324,7 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: JobStatus) -> Result<OpenJob, 
             | Progress::Killed => {}
         }
     }
+
     *(if holds { &mut open.held } else { &mut open.waiting }) |= untouched;
     Ok(open)
 }

@@ -83,9 +83,11 @@ impl MarkRow {
                 log.generation, self.generation
             ));
         }
+
         if log.generation > self.generation {
             return Ok(());
         }
+
         for (what, same) in [
             ("vote", log.vote == self.vote),
             ("last entry", log.last == self.last),
@@ -97,6 +99,7 @@ impl MarkRow {
                 ));
             }
         }
+
         Ok(())
     }
 
@@ -120,6 +123,7 @@ impl MarkRow {
         if slot.len() != SLOT_BYTES {
             return Err(format!("it has {} bytes, a slot has {SLOT_BYTES}", slot.len()));
         }
+
         let body = frame::open(slot)?;
         let (len, rest) = body.split_first_chunk::<2>().ok_or("it has no length")?;
         let record = rest
@@ -156,6 +160,7 @@ pub(crate) fn read(path: &Path, bytes: &[u8]) -> Result<Found, StoreError> {
     if bytes.len() != BYTES {
         return Err(corrupt(format!("it has {} bytes, it must have {BYTES}", bytes.len())));
     }
+
     let (first, second) = bytes.split_at(SLOT_BYTES);
     match (MarkRow::open(first), MarkRow::open(second)) {
         (Ok(a), Ok(b)) if a.generation >= b.generation => {
@@ -176,6 +181,7 @@ impl Mark {
     ) -> Result<Option<(Self, Found)>, StoreError> {
         let Some(file) = engine.open_fixed(path)? else { return Ok(None) };
         let found = read(path, &file.read()?)?;
+
         // The newest slot may be in the page cache only, and the other one is about to be
         // overwritten.
         file.sync()?;
@@ -268,6 +274,7 @@ mod tests {
             purged: Some(u64::MAX),
             committed: Some(vec![1; VALUE_BYTES_MAX]),
         };
+
         assert_eq!(longest.seal().map(|slot| slot.len()), Ok(SLOT_BYTES));
         let longer = MarkRow { vote: Some(vec![1; SLOT_BYTES]), ..longest };
         assert!(longer.seal().is_err());
@@ -279,6 +286,7 @@ mod tests {
         assert!(mark.check(&row(3)).is_ok());
         assert!(mark.check(&MarkRow { committed: None, ..row(3) }).is_ok());
         assert!(mark.check(&row(4)).is_ok(), "the log may be ahead");
+
         for (log, says) in [
             (row(2), "lost its end"),
             (MarkRow { vote: None, ..row(3) }, "vote"),
@@ -300,10 +308,12 @@ mod tests {
             let found = read(path, &bytes).expect("sound");
             assert_eq!((found.row, found.torn), (row(4), None));
         }
+
         let mut bytes = file(&row(3), &row(4));
         bytes[SLOT_BYTES + 100] ^= 1;
         let found = read(path, &bytes).expect("one is sound");
         assert_eq!((found.row, found.newest, found.torn.map(|torn| torn.0)), (row(3), 0, Some(1)));
+
         bytes[100] ^= 1;
         assert!(matches!(read(path, &bytes), Err(StoreError::Corrupt { .. })));
         assert!(matches!(read(path, &bytes[1..]), Err(StoreError::Corrupt { .. })));

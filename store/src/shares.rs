@@ -82,9 +82,11 @@ mod tests {
             }
             got
         };
+
         assert_eq!(["a", "b", "a", "c"].map(|whose| fill(Some(whose))), [30, 15, 0, 8]);
         assert_eq!(fill(None), 7, "a request without an owner is not held back");
         assert_eq!(shares.check(Some(&"d"), 60), Err(Full::All));
+
         shares.give_back(Some(&"a"));
         assert_eq!(
             (shares.check(Some(&"a"), 60), shares.check(Some(&"d"), 60)),
@@ -93,6 +95,7 @@ mod tests {
         for _ in 0..29 {
             shares.give_back(Some(&"a"));
         }
+
         assert_eq!((shares.taken(), shares.by.len()), (30, 2), "who has nothing is not remembered");
     }
 }

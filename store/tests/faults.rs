@@ -47,6 +47,7 @@ fn a_group_that_fails_is_not_acknowledged() {
         append(&log, entries(1..=3)).unwrap();
         let refused = append(&log, vec![entry(4)]).unwrap_err();
         assert!(refused.contains(point) && refused.contains("m/log"), "{refused}");
+
         disk.crash();
         let log = Log::<Entry>::open(&disk, dir, FlushBy::Caller, StoreHealth::new()).unwrap();
         assert_eq!(log.read(.., None).unwrap(), entries(1..=3), "{point}");
@@ -94,6 +95,7 @@ fn an_install_that_fails_leaves_the_old_state_and_can_be_repeated() {
         let now = digest(&world.state);
         assert!(snapshots.install(&world.state, &made).is_err());
         assert_eq!(digest(&world.state), now, "{}", bench.name);
+
         snapshots.install(&world.state, &made).unwrap();
         assert_eq!(digest(&world.state), then, "{}", bench.name);
     }
@@ -116,12 +118,14 @@ fn a_mark_that_cannot_be_written_ends_the_log() {
         let failure = health.failure().expect("it is noted");
         assert!(failure.contains("mark.write.before"), "{failure}");
         assert_eq!(health.cause(), None, "a write that failed is no corruption");
+
         let (sender, refused) = channel();
         log.save_vote(
             b"vote".to_vec(),
             Box::new(move |result| sender.send(result.is_err()).unwrap()),
         );
         assert!(refused.recv().unwrap(), "no vote");
+
         drop(log);
         let reopened =
             Log::<Entry>::open(bench.engine.as_ref(), &bench.dir("log"), flush, StoreHealth::new())
@@ -149,6 +153,7 @@ fn a_thread_whose_write_fails_tells_every_caller_and_ends() {
         assert!(append(&log, vec![entry(5)]).unwrap_err().contains("restart this master"));
         assert!(health.failure().is_some_and(|failure| failure.contains(point)));
         drop(log);
+
         let log = Log::<Entry>::open(
             bench.engine.as_ref(),
             &bench.dir("log"),

@@ -95,6 +95,7 @@ mod tests {
         let home = tempfile::tempdir().expect("a directory");
         let reports = Reports::in_dir(Arc::new(SystemDisk), home.path());
         assert_eq!(reports.list(10).expect("none"), []);
+
         let name =
             |at: usize| format!("20261123-{at:06}-leader").parse::<ReportName>().expect("a name");
         for at in 0..REPORTS_MAX + 5 {
@@ -102,6 +103,7 @@ mod tests {
                 .keep(&name(at), &json!({ "scenario": "leader", "verdict": "pass", "at": at }))
                 .expect("kept");
         }
+
         std::fs::write(home.path().join("drills/.hidden"), "x").expect("written");
         std::fs::write(home.path().join("drills/20261124-broken.json"), "{").expect("written");
         let list = reports.list(3).expect("read");

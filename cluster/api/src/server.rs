@@ -31,6 +31,7 @@ pub fn serve(
     let stop = node.stopping();
     let context =
         || ConnectionContext::new(router.clone(), Arc::clone(api.rejections()), stop.clone());
+
     if let Some(proxy) = &api.proxy {
         tasks.spawn(report_violations(
             Arc::clone(&proxy.violations),
@@ -38,6 +39,7 @@ pub fn serve(
             stop.clone(),
         ));
     }
+
     let replica: Arc<dyn Replica> = Arc::new(api.consensus.clone());
     tasks.spawn(api.history.clone().listen(api.presence.clone(), replica, stop.clone()));
     tasks.spawn(serve_unix(unix, context(), tasks.clone()));

@@ -79,6 +79,7 @@ impl Flags {
             ("log_format", &self.log_format),
             ("profile", &self.profile),
         ];
+
         all.into_iter().filter_map(|(key, text)| Some((key, text.as_deref()?))).collect()
     }
 
@@ -88,6 +89,7 @@ impl Flags {
         if let Some(config) = &self.config {
             line += &format!(" --config {}", config.display());
         }
+
         for (key, text) in self.given() {
             line += &format!(" {} {text}", flag_name(key));
         }

@@ -194,6 +194,7 @@ impl TryFrom<Map> for External {
         let (Some((name, arguments)), None) = (keys.next(), keys.next()) else {
             return Err("an entry of ext_pillar has one key, as in `- cmd_json: COMMAND`".into());
         };
+
         let source = match (name.as_str(), arguments) {
             ("cmd_yaml" | "cmd_json", line) => serde_json::from_value(line).map(Source::Command),
             ("http_yaml" | "http_json", http) => serde_json::from_value(http).map(Source::Http),

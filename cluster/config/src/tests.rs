@@ -77,8 +77,10 @@ fn a_directory_makes_a_plan_of_backups_and_nothing_else_does() {
     };
     assert_eq!(load("id: m1\n").expect("good").backup, None);
     assert_eq!(load("id: m1\nbackup_dir: /b\n").expect("good").backup, plan("/b", 3600, 24));
+
     let yaml = "id: m1\nbackup_dir: /b\nbackup_every_seconds: 60\nbackup_keep: 3\n";
     assert_eq!(load(yaml).expect("good").backup, plan("/b", 60, 3));
+
     for (yaml, words) in [
         ("id: m1\nbackup_keep: 3\n", "without `backup_dir`"),
         ("id: m1\nbackup_dir: /b\nbackup_keep: 0\n", "at least 1"),
@@ -98,6 +100,7 @@ fn other_masters_may_be_told_another_way() {
     assert_eq!(mesh("mesh_advertise: relay.net\nmesh_port: 5510\n").to_string(), "relay.net:5510");
     assert_eq!(mesh("mesh_advertise: 10.0.0.9:6510\n").to_string(), "10.0.0.9:6510");
     assert_eq!(mesh("mesh_advertise: 'fd00::9'\n").to_string(), "[fd00::9]:4510");
+
     let config = load("id: m1\nadvertise: m1.net\nmesh_advertise: relay.net\n").expect("good");
     assert_eq!(config.endpoints().api.to_string(), "m1.net:4511", "the rest is where it was");
 }
@@ -135,12 +138,14 @@ fn contradictions_are_refused() {
         let text = refused(yaml);
         assert!(text.starts_with("configuration: ") && text.contains(words), "{text}");
     }
+
     let named = |host: &str, yaml: &str| {
         let keys = parse_file(Path::new("/etc/saltern/master.yaml"), yaml).expect("read");
         Config::from_keys(keys, host).expect_err(host).to_string()
     };
     let text = named("a host", "# nothing\n");
     assert!(text.contains("the host name makes no id: ") && text.contains("set `id`"), "{text}");
+
     let text = named("a host", "id: m1\n");
     assert!(text.contains("no host to advertise: ") && text.contains("set `advertise`"), "{text}");
 }
@@ -159,12 +164,14 @@ fn flags_win_over_environment_over_drop_ins_over_the_file() {
     let environment =
         [("SALTERN_MASTER_ID", "env"), ("SALTERN_MASTER_RET_PORT", "1002"), ("PATH", "/bin")];
     let environment = environment.map(|(name, text)| (name.to_owned(), text.to_owned()));
+
     let flags = Flags {
         config: Some(config),
         id: Some("flag".into()),
         api_port: Some("1003".into()),
         ..Flags::default()
     };
+
     let config = Config::load(&flags, environment, "host").expect("good");
     assert_eq!(
         (config.id.as_str(), config.region.as_str(), config.zone.as_str()),
@@ -192,6 +199,7 @@ fn every_place_is_named_when_it_is_wrong() {
             && error.contains("publish_port"),
         "{error}"
     );
+
     let error = variable("SALTERN_MASTER_PUBLISH_PORT", "many").expect_err("no number");
     assert!(error.to_string().contains("many"), "{error}");
     assert_eq!(error.exit_code(), 78);
@@ -200,6 +208,7 @@ fn every_place_is_named_when_it_is_wrong() {
     let error = Config::load(&flags, [], "host").expect_err("no port");
     assert_eq!(error.to_string(), "--mesh-port: 99999 is not a port: use 1 to 65535");
     assert_eq!(error.exit_code(), 64);
+
     let flags = Flags { id: Some("7".into()), ..here };
     assert_eq!(Config::load(&flags, [], "host").expect("digits are a name").id, "7");
 }
@@ -212,6 +221,7 @@ fn a_remedy_repeats_the_flags_as_they_were_given() {
         ret_port: Some("4600".into()),
         ..Flags::default()
     };
+
     let line = "saltern-master rejoin --config /etc/m.yaml --ret-port 4600 --data-dir /srv/m";
     assert_eq!(flags.with_command("rejoin"), line);
     assert_eq!(Flags::default().with_command("run"), "saltern-master run");
@@ -262,6 +272,7 @@ fn a_heartbeat_that_the_clusters_profile_would_replace_is_refused() {
         ),
         "{text}"
     );
+
     assert!(load("id: m1\nheartbeat_ms: 60\n").expect("valid").is_own_timing);
     assert!(!load("id: m1\nprofile: lan\n").expect("valid").is_own_timing);
 }

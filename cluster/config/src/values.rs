@@ -47,6 +47,7 @@ impl HostAndPort {
         if let Ok(Host(host)) = Host::parse(text) {
             return Ok(Self((host, None)));
         }
+
         let address = Address::parse(text, None).map_err(|error| error.to_string())?;
         if address.port() == 0 {
             return Err(format!("{text:?} has port 0: others are told the number, use 1 to 65535"));
@@ -62,6 +63,7 @@ impl Name {
         if (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(allowed) {
             return Ok(Self(text.into()));
         }
+
         let shown: String = text.chars().take(80).collect();
         Err(format!(
             "{shown:?} is not a name: use 1 to {NAME_BYTES_MAX} characters of a-z, 0-9, '.', \
@@ -90,6 +92,7 @@ impl Host {
         if text.parse::<IpAddr>().is_ok() {
             return Ok(Self(text.into()));
         }
+
         let address = Address::parse(text, Some(0)).map_err(|error| error.to_string())?;
         if address.port() != 0 || text.contains(':') {
             return Err(format!(

@@ -99,10 +99,13 @@ pub fn find(
                 holders.entry(theirs).or_default().push(*master);
             }
         }
+
         if let Some(majority) = holders.values().find(|masters| masters.len() > voters.len() / 2) {
             return Finding::Odd { index: *index, majority: majority.clone() };
         }
+
         let differing: Vec<MasterId> = holders.into_values().flatten().collect();
+
         // A majority on this master's side: it is the other one that stops.
         let agreeing = others
             .iter()
@@ -112,6 +115,7 @@ pub fn find(
             split = Some(Finding::Split { index: *index, others: differing });
         }
     }
+
     split.unwrap_or(Finding::Agrees)
 }
 
@@ -183,6 +187,7 @@ mod tests {
             Finding::Agrees,
             "a learner differs"
         );
+
         let others = [(MasterId(2), checks(&[(9, 5)])), (MasterId(3), checks(&[(9, 5)]))]
             .into_iter()
             .collect();
@@ -192,6 +197,7 @@ mod tests {
             &others,
             &[MasterId(2), MasterId(3)].into_iter().collect(),
         );
+
         assert_eq!(found, Finding::Odd { index: 9, majority: vec![MasterId(2), MasterId(3)] });
         let nothing = find(MasterId(1), &[], &others, &[MasterId(2)].into_iter().collect());
         assert_eq!(nothing, Finding::Agrees, "nothing to compare yet");

@@ -25,6 +25,7 @@ pub async fn raise_all(consensus: Consensus) {
         {
             continue;
         }
+
         let stands = consensus.tables().level();
         let common = common(&status.members);
         let Some(level) = common.filter(|level| *level > stands) else { continue };
@@ -78,6 +79,7 @@ mod tests {
             members.push(member(9, false, learner));
             common(&members)
         };
+
         assert_eq!(group(&[Some(2), Some(2), Some(2)], Some(2)), Some(2));
         assert_eq!(
             group(&[Some(2), Some(1), Some(3)], Some(2)),

@@ -67,6 +67,7 @@ impl Quarantine {
         let Some(bytes) = disk.read(&dir.join(QUARANTINE_FILE), FILE_BYTES_MAX)? else {
             return Ok(None);
         };
+
         let unreadable = |error: serde_json::Error| Self {
             master: MasterId(0),
             name: String::new(),
@@ -181,6 +182,7 @@ mod tests {
         quarantine("a consequence").write(&SystemDisk, home.path()).expect("written");
         let read = Quarantine::read(&SystemDisk, home.path()).expect("readable").expect("there");
         assert_eq!(read, quarantine("log entry 7 is corrupt"));
+
         std::fs::write(home.path().join(QUARANTINE_FILE), "{\"master\": 3, \"na").expect("torn");
         let torn = Quarantine::read(&SystemDisk, home.path())
             .expect("readable")
@@ -196,9 +198,11 @@ mod tests {
         quarantines.handle_told(MasterId(2), "the vote\nis corrupt".into(), 10 * second);
         assert_eq!(quarantines.cause(MasterId(2)).as_deref(), Some("the vote is corrupt"));
         assert_eq!(news.try_recv().expect("news"), (MasterId(2), "the vote is corrupt".into()));
+
         // An answer that was on its way when it said so.
         quarantines.handle_heard(MasterId(2), 11 * second);
         assert!(quarantines.cause(MasterId(2)).is_some());
+
         quarantines.handle_heard(MasterId(2), 13 * second);
         assert_eq!(quarantines.cause(MasterId(2)), None);
     }

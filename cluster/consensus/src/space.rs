@@ -267,6 +267,7 @@ async fn follow(watched: Watched, sender: watch::Sender<DiskSpace>, stop: Cancel
             () = stop.cancelled() => return,
         }
         let looked = Arc::clone(&watched);
+
         // A file system over a network may hang: that is its thread's matter.
         let room = match tokio::task::spawn_blocking(move || look(&looked)).await {
             Ok(Ok(room)) => room,
@@ -276,6 +277,7 @@ async fn follow(watched: Watched, sender: watch::Sender<DiskSpace>, stop: Cancel
             }
             Err(_) => return,
         };
+
         let before = sender.send_replace(room);
         tell_change(Some(before.level()), &sender.borrow());
     }
@@ -286,6 +288,7 @@ fn tell_change(before: Option<Level>, room: &DiskSpace) {
     if level == before.unwrap_or(Level::Normal) {
         return;
     }
+
     if level == Level::Normal {
         tracing::info!(
             free_bytes = room.free_bytes,
@@ -363,6 +366,7 @@ pub fn require_writable(dir: &Path) -> Result<(), DiskFault> {
         file.sync_all()?;
         std::fs::remove_file(&path)
     };
+
     probe().map_err(|source| {
         // Half of it may be there.
         let _ = std::fs::remove_file(&path);
@@ -427,6 +431,7 @@ mod tests {
             let room = deciding(room(1, own), voters.collect());
             (room.master.0, room.level())
         };
+
         assert_eq!(
             decides(900, &[Some(900), Some(0)]),
             (1, Level::Normal),
@@ -476,12 +481,14 @@ mod tests {
             reserve_bytes: Some(reserve_bytes),
             quota: None,
         };
+
         let (space, _) = Space::watch(watched(1), CancellationToken::new()).expect("looked at");
         assert_eq!(space.level(), Level::Normal);
         space.wait_for(Level::Normal).await;
         let (space, _) =
             Space::watch(watched(u64::MAX), CancellationToken::new()).expect("looked at");
         assert_eq!(space.level(), Level::Exhausted);
+
         let says = space.room().to_string();
         assert!(says.contains("m2") && says.contains(&home.path().display().to_string()), "{says}");
         assert!(says.contains("MiB are free") && says.contains("make room"), "{says}");
@@ -496,6 +503,7 @@ mod tests {
             0,
             "nothing stays behind"
         );
+
         let absent = home.path().join("absent");
         let fault = require_writable(&absent).expect_err("it is not there").to_string();
         assert!(fault.contains(&absent.display().to_string()), "{fault}");

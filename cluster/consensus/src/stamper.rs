@@ -114,6 +114,7 @@ mod tests {
     fn time_never_runs_backwards_while_it_is_slewed() {
         let mut stamper = Stamper::new(at(9_000), Duration::ZERO);
         stamper.handle_leader(at(9_000), Duration::ZERO);
+
         let mut last = at(0);
         for second in 1..100 {
             stamper.handle_median(at(10), SECOND * second);

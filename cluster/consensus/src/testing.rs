@@ -76,6 +76,7 @@ impl SingleMaster {
             settings: Box::default(),
             level: LEVEL,
         };
+
         master.apply(Command::Master(bootstrap)).await;
         master
     }

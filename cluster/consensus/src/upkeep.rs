@@ -49,6 +49,7 @@ async fn reclaim(consensus: &Consensus) -> Result<(), StoreError> {
     if reclaimed {
         tracing::debug!("reclaimed the disk space of forgotten jobs");
     }
+
     consensus.group().reclaim_log().await?;
     let held = machine.snapshots().bytes();
     if held
@@ -63,5 +64,6 @@ async fn reclaim(consensus: &Consensus) -> Result<(), StoreError> {
             tracing::debug!(%error, "no snapshot takes the place of larger ones yet; trying again");
         }
     }
+
     Ok(())
 }

@@ -49,8 +49,10 @@ pub(crate) struct Round {
 pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, ApiError> {
     let consensus = &local.consensus;
     local.require_sound().map_err(|cause| ApiError::new(ApiErrorCode::Busy, cause))?;
+
     // The voters and the time that count are those of now.
     consensus.confirm(CONFIRM_WITHIN).await?;
+
     let deadline = consensus.clock().monotonic() + REPLICATE_WITHIN;
     let mut stalled = 0;
     loop {
@@ -65,6 +67,7 @@ pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, 
             stalled += 1;
             tokio::time::sleep(STALLED_PAUSE).await;
         }
+
         if stalled >= STALLED_ROUNDS_MAX || consensus.clock().monotonic() >= deadline {
             let Round { holders, needed, causes, .. } = round;
             let message = format!(
@@ -92,12 +95,14 @@ async fn offer(local: &Local, commit: ObjectId) -> Round {
     let until = consensus.now().plus(OFFER_LASTS);
     let needed = holders_needed(group.voters.len(), group.joint);
     let needed = if planted::is(Planted::AnnounceBeforeMajority) { 1 } else { needed };
+
     let ask = |master: MasterId| async move {
         if master == consensus.id() {
             return (master, answer(local, commit, until).await.map_err(NoReply::Failed));
         }
         (master, peers::ask(local, master, FilesCall::Offer { commit, until }).await)
     };
+
     let mut replies: FuturesUnordered<_> = consensus.mesh().listed().into_iter().map(ask).collect();
     let mut round = Round { holders: Vec::new(), until, needed, fetching: 0, causes: Vec::new() };
     while round.holders.len() < needed
@@ -115,6 +120,7 @@ async fn offer(local: &Local, commit: ObjectId) -> Round {
             Ok(_) | Err(NoReply::Silent) => round.causes.push(format!("{name} does not answer")),
         }
     }
+
     round
 }
 
@@ -136,6 +142,7 @@ pub(crate) async fn answer(
     local.keep(commit, until).await;
     local.held().await.map_err(|error| error.to_string())?;
     local.wanted.notify_one();
+
     if local.arrives(commit, WORKING_AFTER).await {
         // A ref shows before it is synced.
         local
@@ -144,10 +151,12 @@ pub(crate) async fn answer(
             .map_err(|error| error.to_string())?;
         return Ok(FilesReply::Held);
     }
+
     let state = local.state.borrow();
     if state.fetching && state.failures.get(&commit).is_none_or(|count| *count < FAILURES_MAX) {
         return Ok(FilesReply::Working);
     }
+
     Err(state
         .trouble
         .clone()

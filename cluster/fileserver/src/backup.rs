@@ -65,6 +65,7 @@ impl<'a> Export<'a> {
         if local.require_sound().is_err() {
             return Ok(Vec::new());
         }
+
         loop {
             let held = local.repository.held()?;
             match usable
@@ -91,9 +92,11 @@ impl<'a> Export<'a> {
         if commits.is_empty() {
             return Ok(ControlFlow::Continue(()));
         }
+
         let rows = Rows { table: table(tree), number: 0, sink, flow: ControlFlow::Continue(()) };
         let mut out = BufWriter::with_capacity(SECTION_BYTES, rows);
         let repository = self.files.repository(tree);
+
         // Git copies compressed objects unchecked: damage would show only at the restore.
         let packed = std::thread::scope(|scope| {
             let verifying = scope.spawn(|| repository.verify());
@@ -101,10 +104,12 @@ impl<'a> Export<'a> {
             out.flush()?;
             verifying.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         });
+
         let flow = out.get_ref().flow;
         if flow.is_continue() {
             packed.inspect_err(|error| self.files.report(tree, error))?;
         }
+
         Ok(flow)
     }
 }

@@ -41,6 +41,7 @@ pub(crate) async fn run(local: Arc<Local>) {
         if trouble.is_some() && trouble != local.state.borrow().trouble {
             tracing::warn!(tree = %local.tree, cause = trouble.as_deref(), "this master lacks revisions; trying again");
         }
+
         local.state.send_modify(|state| (state.fetching, state.trouble) = (false, trouble.clone()));
         if trouble.is_none() {
             pause = RETRY_MIN;
@@ -87,6 +88,7 @@ impl Fetcher {
             if missing.is_empty() {
                 return Ok(());
             }
+
             let download = match self.resume().await {
                 Some(download) => download,
                 None => self.begin(missing, held).await?,
@@ -94,6 +96,7 @@ impl Fetcher {
             let from = download.from;
             let want = download.want.clone();
             local.state.send_modify(|state| state.fetching = true);
+
             if let Err(cause) = self.finish(download).await {
                 self.failed.insert(from);
                 if self.interrupted.as_ref().is_none_or(|download| download.from != from) {
@@ -103,11 +106,13 @@ impl Fetcher {
                         }
                     });
                 }
+
                 return Err(format!(
                     "fetching from {} failed: {cause}",
                     peers::name(&local.consensus, from)
                 ));
             }
+
             self.failed.remove(&from);
         }
     }
@@ -147,6 +152,7 @@ impl Fetcher {
             .into_iter()
             .map(|master| peers::inventory(local, master))
             .collect();
+
         let mut source = None;
         while let Some(answer) = answers.next().await {
             let Some((master, inventory)) =
@@ -154,11 +160,13 @@ impl Fetcher {
             else {
                 continue;
             };
+
             source = Some((master, self.most_urgent(&inventory.held & &missing)));
             if !self.failed.contains(&master) {
                 break;
             }
         }
+
         let Some((from, want)) = source else {
             let some: Vec<String> = missing.iter().take(NAMED_MAX).map(ObjectId::short).collect();
             let cause =
@@ -168,11 +176,13 @@ impl Fetcher {
             }
             return Err(cause);
         };
+
         local.state.send_modify(|state| state.lost.clear());
         if self.failed.contains(&from) {
             // Every holder has failed once: the next attempt goes to another one than this.
             self.failed.clear();
         }
+
         let transfer = u64::from_be_bytes(draw(&**local.consensus.entropy()));
         let have = held.into_iter().collect();
         Ok(Download { from, transfer, want, have, file: spool(&local.data_dir), received_bytes: 0 })
@@ -200,7 +210,9 @@ impl Fetcher {
                     return Err("it does not answer".into());
                 }
             };
+
             heard = local.consensus.clock().monotonic();
+
             // The rest of the pack, and all of it again in the repository.
             let needed = size.saturating_mul(2).saturating_sub(download.received_bytes);
             if needed > local.room_bytes() {
@@ -209,6 +221,7 @@ impl Fetcher {
                     local.data_dir.display()
                 ));
             }
+
             local.state.send_modify(|state| state.fetched_bytes += data.len() as u64);
             download = local
                 .with(move |_| download.append(&data))

@@ -72,6 +72,7 @@ impl Files {
                 data_dir,
             ))
         };
+
         let packs = Arc::new(Packs::new(tasks.clone(), stop.clone()));
         let files = Self { consensus: consensus.clone(), trees: TreeKind::ALL.map(local), packs };
         tasks.spawn(stop.clone().run_until_cancelled_owned(files.clone().follow()));
@@ -79,6 +80,7 @@ impl Files {
             tasks.spawn(stop.clone().run_until_cancelled_owned(fetch::run(Arc::clone(local))));
             tasks.spawn(stop.clone().run_until_cancelled_owned(upkeep::run(Arc::clone(local))));
         }
+
         files
     }
 
@@ -136,6 +138,7 @@ impl Files {
                 return Err(Unavailable::Unusable(commit));
             }
         }
+
         if self.local(tree).arrives(commit, ARRIVES_WITHIN).await {
             Ok(())
         } else {
@@ -200,6 +203,7 @@ impl Files {
     pub async fn have_same_remotes(&self, tree: TreeKind) -> bool {
         let local = self.local(tree);
         let own = local.state.borrow().remotes;
+
         let asked = self
             .consensus
             .mesh()

@@ -171,6 +171,7 @@ impl Local {
         if !self.state.borrow().held.is_subset(&now) {
             self.wanted.notify_one();
         }
+
         self.state.send_modify(|state| state.held = now);
         held
     }

@@ -59,6 +59,7 @@ impl Packs {
         if open.get(&(reader, local.tree)).is_some_and(|pack| pack.transfer == transfer) {
             return;
         }
+
         let (requests, queue) = mpsc::channel(1);
         let out = Bounded {
             file: spool(&local.data_dir),
@@ -66,6 +67,7 @@ impl Packs {
             reader: requests.downgrade(),
         };
         open.insert((reader, local.tree), Pack { transfer, requests });
+
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(serve(
             Arc::clone(local),
             want,
@@ -95,6 +97,7 @@ impl Packs {
             requests.send((offset, reply)).await.ok()?;
             part.await.ok()
         };
+
         match tokio::time::timeout(WORKING_AFTER, part).await {
             Ok(part) => part.unwrap_or_else(|| Err("it no longer has the pack".into())),
             Err(_) => Ok(FilesReply::Working),
@@ -152,6 +155,7 @@ impl Write for Bounded {
         if self.reader.upgrade().is_none_or(|reader| reader.is_closed()) {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
+
         if self.file.is_rolled() {
             self.room_bytes = self
                 .room_bytes

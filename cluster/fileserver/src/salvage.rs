@@ -67,6 +67,7 @@ impl Wanted {
                 GitRepository::open(&aside).reset()?;
                 std::fs::rename(&path, &aside)?;
             }
+
             for source in copies.iter().map(|copy| copy.join(format!("{tree}.git"))).chain([aside])
             {
                 let source = GitRepository::open(source);
@@ -82,9 +83,11 @@ impl Wanted {
                     }
                 }
             }
+
             let held = own.held()?;
             lost.retain(|(of, commit)| *of != tree || !held.contains(commit));
         }
+
         Ok(Losses { wanted: self, lost })
     }
 }
@@ -102,6 +105,7 @@ fn copy(
         to.unpack(&mut pack)?;
         to.hold(commit)
     };
+
     // To leave revisions out, `from` reads them, and they may be the damaged ones.
     without(&Vec::from_iter(to.held()?)).or_else(|_| without(&[]))
 }
@@ -121,6 +125,7 @@ impl Losses {
         if self.lost.is_empty() {
             return vec![force_new_cluster];
         }
+
         let command =
             Command::Files(FilesCommand::Forget { lost: self.lost.iter().copied().collect() });
         vec![
@@ -146,6 +151,7 @@ impl fmt::Display for Losses {
                 usable - self.lost.len()
             )?;
         }
+
         for record in &self.wanted.environments {
             let EnvironmentRecord { tree, name, current, .. } = record;
             let lost = format!("{tree}/{name} lost its revision {}", current.commit.short());
@@ -163,6 +169,7 @@ impl fmt::Display for Losses {
                 None => writeln!(f, "removed         {lost} and all earlier ones: push again")?,
             }
         }
+
         Ok(())
     }
 }
@@ -200,6 +207,7 @@ mod tests {
     fn lost_revisions_are_forgotten_before_the_cluster_is_bootstrapped_again() {
         let lost = (TREE, ObjectId([1; 20]));
         let losses = Losses { wanted: Wanted::default(), lost: [lost].into() };
+
         let force_new_cluster = Proposal {
             request: None,
             by: MasterId(1),

@@ -35,12 +35,14 @@ impl Survey {
         if usable.is_empty() && trees.iter().all(|local| local.state.borrow().problems.is_empty()) {
             return Self::default();
         }
+
         let mut current = BTreeMap::new();
         for local in trees {
             for (name, commit) in local.consensus.tables().revisions().of(local.tree) {
                 current.insert(format!("{}/{name}", local.tree), (local.tree, *commit));
             }
         }
+
         let needed = trees.iter().flat_map(|local| local.needed()).collect();
         let answers = join_all(masters.iter().map(|master| ask(trees, *master))).await;
         Self { usable, current, needed, answers: answers.into_iter().flatten().collect() }
@@ -57,6 +59,7 @@ impl Survey {
         let answer = self.answers.get(&master)?;
         let mut lacking = &self.usable - &answer.held;
         lacking.retain(|revision| !self.is_lost(revision) || self.needed.contains(&revision.1));
+
         let lost = lacking.iter().filter(|revision| self.is_lost(revision));
         let trouble = answer.trouble.clone().filter(|_| !lacking.is_empty());
         let problems = answer.problems.clone();

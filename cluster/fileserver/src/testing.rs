@@ -58,6 +58,7 @@ impl TestCluster {
     pub fn next_revision(&self, tree: TreeKind, environment: &str, commit: ObjectId) -> Advance {
         let environment = Environment::new(environment).expect("a valid name");
         let record = self.master.consensus.tables().environment(tree, &environment);
+
         let source = Source {
             kind: SourceKind::Push,
             name: environment.to_string(),

@@ -43,6 +43,7 @@ async fn clean_all(local: &Local) {
     while !local.consensus.quorum().fresh {
         tokio::time::sleep(LOOK_EVERY).await;
     }
+
     // Twice: the master that made an offer may estimate the time ahead of this one.
     let forgotten_offers_end = local.consensus.now().plus(OFFER_LASTS * 2);
     let mut collector = Collector { not_before: Duration::ZERO, size_bytes: 0, released: false };
@@ -76,10 +77,12 @@ impl Collector {
         if now() < self.not_before || local.require_sound().is_err() {
             return Ok(());
         }
+
         let size_bytes = size().await?;
         if self.size_bytes == 0 {
             self.size_bytes = size_bytes.min(REPOSITORY_BYTES_MAX / 2);
         }
+
         // Refused pushes leave objects too, without any release.
         let due = self.released
             || size_bytes > self.size_bytes + GROWTH_BYTES
@@ -112,6 +115,7 @@ impl Collector {
 async fn release(local: &Local, not_before: LogicalTime) -> Result<bool, RepositoryError> {
     let held = local.held().await?;
     let Ok(_no_offer) = local.releasing.try_write() else { return Ok(false) };
+
     // The time first: what became usable up to it is then among the usable.
     let applied = local.consensus.tables().time();
     let mut unwanted = &held - &local.usable();
@@ -119,10 +123,12 @@ async fn release(local: &Local, not_before: LogicalTime) -> Result<bool, Reposit
         state.offered.retain(|_, until| applied <= *until);
         unwanted.retain(|commit| !state.offered.contains_key(commit));
     });
+
     // A pack on its way in is made of differences to what is held.
     if unwanted.is_empty() || applied <= not_before || local.state.borrow().fetching {
         return Ok(false);
     }
+
     local
         .with(move |repository| {
             unwanted.into_iter().try_for_each(|commit| repository.release(commit))
@@ -137,6 +143,7 @@ async fn verify_all(local: &Local) {
         let began = local.consensus.clock().monotonic();
         let verified = local.with(|repository| repository.verify()).await;
         let took = local.consensus.clock().monotonic().saturating_sub(began);
+
         match verified {
             Ok(()) => {}
             Err(RepositoryError::Corrupt(cause)) => replace(local, &cause).await,
@@ -144,7 +151,9 @@ async fn verify_all(local: &Local) {
                 tracing::warn!(tree = %local.tree, %error, "the repository was not verified")
             }
         }
+
         tokio::time::sleep((took * VERIFY_REST_FACTOR).max(LOOK_EVERY)).await;
+
         // Suspicion or not, it is time for the next one.
         let _ = tokio::time::timeout(VERIFY_EVERY, local.suspect.notified()).await;
     }
@@ -158,8 +167,10 @@ async fn replace(local: &Local, cause: &str) {
         Repositories::path(&local.data_dir, local.tree).display()
     );
     tracing::error!("{cause}");
+
     // First, so that two corrupt masters do not count on each other.
     local.state.send_modify(|state| state.corrupt = Some(cause));
+
     let mut next_repair = Duration::ZERO;
     loop {
         if is_dispensable(local).await {
@@ -177,8 +188,10 @@ async fn replace(local: &Local, cause: &str) {
             }
             next_repair = local.consensus.clock().monotonic() + COLLECT_EVERY;
         }
+
         tokio::time::sleep(LOOK_EVERY).await;
     }
+
     tracing::warn!(tree = %local.tree, "threw the corrupt repository away; fetching it anew");
     local.state.send_modify(|state| {
         state.held.clear();
@@ -204,15 +217,18 @@ async fn is_dispensable(local: &Local) -> bool {
     if !local.consensus.quorum().fresh {
         return false;
     }
+
     let mut only_here = local.usable();
     if let Ok(held) = local.held().await {
         only_here.retain(|commit| held.contains(commit));
     }
+
     let asked =
         peers::others(&local.consensus).into_iter().map(|master| peers::inventory(local, master));
     for (_, inventory) in join_all(asked).await.into_iter().flatten() {
         only_here.retain(|commit| !inventory.held.contains(commit));
     }
+
     only_here.is_empty()
 }
 

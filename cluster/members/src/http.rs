@@ -30,6 +30,7 @@ pub async fn post_json(
     if let Some(id) = request_id {
         builder = builder.header(REQUEST_HEADER, id.to_string());
     }
+
     let json = Bytes::from(serde_json::to_vec(body)?);
     let request = builder.body(Full::new(json)).map_err(io::Error::other)?;
 
@@ -45,6 +46,7 @@ pub async fn post_json(
     // Drive the connection here, so that no task outlives this call. If the connection closes
     // first, everything that it received is already buffered for the exchange.
     tokio::pin!(exchange);
+
     tokio::select! {
         response = &mut exchange => response,
         closed = connection => match closed {

@@ -68,6 +68,7 @@ pub(crate) async fn settle(replica: &dyn Replica) -> Result<(), PlaceError> {
             Err(_) if is_over()? => return Ok(()),
             Err(error) => return Err(error.into()),
         };
+
     let master_list = saltern_wire::crypto::Signed::with(&planned, signature);
     let command = Command::Master(MasterCommand::MasterList { master_list });
     match replica.propose(ProposeRequest::control(command)).await?.applied {

@@ -69,6 +69,7 @@ impl NewCluster {
             secrets,
             now,
         } = self;
+
         let public_key = identity.public_key();
         let endpoints = config.endpoints();
         let certificate = authority.certify(master, &name, public_key, generation);
@@ -84,11 +85,13 @@ impl NewCluster {
             public_key,
             role: Role::Voter,
         };
+
         let masters = vec![record];
         let master_list =
             MasterList { cluster, generation, version: 1, masters, succeeds, retired: Vec::new() };
         let master_list = authority.sign_master_list(&master_list);
         let tls_certificate_pem = authority.tls_certificate_pem(master, &public_key, &endpoints)?;
+
         let force_new_cluster = MasterCommand::ForceNewCluster {
             cluster,
             ca_certificate_pem: ca_certificate_pem.clone(),
@@ -97,6 +100,7 @@ impl NewCluster {
             level: LEVEL,
             master_list: master_list.clone(),
         };
+
         let proposal = Proposal {
             request: Some(RequestId::from_bytes(draw(entropy))),
             by: master,
@@ -104,6 +108,7 @@ impl NewCluster {
             command: Command::Master(force_new_cluster),
             actor: None,
         };
+
         let credentials = Credentials {
             cluster,
             master,
@@ -123,6 +128,7 @@ impl NewCluster {
             state_secret,
             master_list,
         };
+
         Ok((credentials, proposal))
     }
 }

@@ -82,6 +82,7 @@ pub fn plan_change(
     else {
         return Ok(commands);
     };
+
     match name {
         "timing" => {
             let reason =
@@ -110,6 +111,7 @@ pub fn plan_change(
         }
         _ => {}
     }
+
     Ok(commands)
 }
 
@@ -179,6 +181,7 @@ impl Applier {
             disk,
             path,
         };
+
         applier.allow_minions_if_safe();
         applier
     }
@@ -195,6 +198,7 @@ impl Applier {
         if self.configured.is_empty() && self.applied.is_empty() {
             return;
         }
+
         confirm(&consensus).await;
 
         let mut unedited = self.configured.clone();
@@ -280,6 +284,7 @@ async fn write(consensus: &Consensus, name: &str, value: &Value) {
                 tokio::time::sleep(RETRY_REJECTED).await;
             }
         }
+
         confirm(consensus).await;
     }
 }

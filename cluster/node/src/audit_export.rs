@@ -44,6 +44,7 @@ pub async fn run(
         .ok()
         .flatten()
         .and_then(|bytes| String::from_utf8(bytes).ok()?.parse().ok());
+
     // In memory too: a data directory without room must not make the same entries leave again and
     // again.
     let sent = Arc::new(AtomicU64::new(kept.unwrap_or(0)));
@@ -59,6 +60,7 @@ pub async fn run(
             Ok(_) if is_away => tracing::info!(?destination, "the audit log is copied again"),
             Ok(_) | Err(_) => {}
         }
+
         is_away = copied.is_err();
         if !matches!(copied, Ok(ENTRIES_MAX)) {
             tokio::time::sleep(PAUSE).await;
@@ -80,6 +82,7 @@ fn copy(
         state.audit(Some(after), None, ENTRIES_MAX, &|_| true).map_err(io::Error::other)?.entries;
     let Some(last) = entries.last() else { return Ok(0) };
     send(destination, &entries.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>()?)?;
+
     if after > 0 && entries[0].number > after + 1 {
         tracing::error!(
             after,
@@ -87,6 +90,7 @@ fn copy(
             "entries of the audit log expired before they were copied"
         );
     }
+
     sent.store(last.number, Ordering::Relaxed);
     disk.replace(cursor, last.number.to_string().as_bytes())?;
     Ok(entries.len())
@@ -101,6 +105,7 @@ fn send(destination: &AuditDestination, lines: &[String]) -> io::Result<()> {
             let written = file
                 .write_all((lines.join("\n") + "\n").as_bytes())
                 .and_then(|()| file.sync_data());
+
             // Half a line would spoil the next one, too.
             written.inspect_err(|_| drop(file.set_len(before)))
         }

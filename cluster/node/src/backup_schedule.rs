@@ -97,6 +97,7 @@ impl BackupSchedule {
     pub fn start(plan: BackupPlan, node: &Node) -> Self {
         let schedule = Self { plan, clock: Arc::clone(&node.io.clock), came_to: Arc::default() };
         let working = schedule.clone();
+
         let stop = node.stopping().clone();
         let files = node.files.clone();
         let credentials = Arc::clone(&node.credentials);
@@ -117,6 +118,7 @@ impl BackupSchedule {
             .flatten()
             .map(|found| self.age(found.modified));
         tokio::time::sleep(self.plan.every.saturating_sub(age.unwrap_or(Duration::MAX))).await;
+
         loop {
             let pause = match self.make(&files, &credentials).await {
                 Ok(written) => {
@@ -130,6 +132,7 @@ impl BackupSchedule {
                     came_to.failure =
                         (written.environments_lacking > 0).then(|| LACKS_FILES.into());
                     came_to.made += 1;
+
                     // A corrupt repository is usually fetched anew by then.
                     if written.environments_lacking > lacked {
                         self.plan.every.min(RETRY_AFTER)
@@ -146,6 +149,7 @@ impl BackupSchedule {
                     self.plan.every.min(RETRY_AFTER)
                 }
             };
+
             tokio::time::sleep(pause).await;
         }
     }
@@ -172,6 +176,7 @@ impl BackupSchedule {
             Ok(names) => (newest(&self.plan.dir, cluster).ok().flatten(), names.len() as u64),
             Err(_) => (None, 0),
         };
+
         let came_to = self.came_to.lock();
         let age = came_to.finished.map(|at| self.clock.monotonic().saturating_sub(at));
         let age = age.or_else(|| found.as_ref().map(|found| self.age(found.modified)));
@@ -214,6 +219,7 @@ fn make_one(
     let part = plan.dir.join(format!(".saltern-{}.part", credentials.name));
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
+
     let mut file = options.open(&part).map_err(at(&part))?;
     let mut failed = None;
     let written = write(files, credentials, &mut |piece| match file.write_all(&piece) {
@@ -223,11 +229,13 @@ fn make_one(
             ControlFlow::Break(())
         }
     });
+
     if let Some(error) = failed {
         // What is there of it is of no use; the next one overwrites it if it stays.
         let _ = std::fs::remove_file(&part);
         return Err(at(&part)(error));
     }
+
     let written = written.inspect_err(|_| drop(std::fs::remove_file(&part)))?;
     file.sync_all().map_err(at(&part))?;
     let path =
@@ -239,6 +247,7 @@ fn make_one(
         let old = plan.dir.join(name);
         std::fs::remove_file(&old).map_err(at(&old))?;
     }
+
     Ok(written)
 }
 
@@ -278,6 +287,7 @@ fn kept(dir: &Path, cluster: ClusterId) -> std::io::Result<Vec<String>> {
             names.push(name);
         }
     }
+
     names.sort_unstable();
     Ok(names)
 }
@@ -306,6 +316,7 @@ mod tests {
         let ours = ClusterId::from_bytes([1; 16]);
         let other = ClusterId::from_bytes([2; 16]);
         assert!(newest(home.path(), ours).expect("read").is_none());
+
         let name = |cluster, revision| name(cluster, revision, 0);
         for name in [
             name(ours, LogIndex(9)),
@@ -318,6 +329,7 @@ mod tests {
         ] {
             std::fs::write(home.path().join(name), "x").expect("written");
         }
+
         assert_eq!(
             kept(home.path(), ours).expect("read"),
             [name(ours, LogIndex(9)), name(ours, LogIndex(100))]

@@ -18,17 +18,20 @@ pub(crate) async fn watch_core(consensus: Consensus, stop: CancellationToken) {
             () = consensus.next_period(CORE_WATCH_EVERY) => {}
             () = stop.cancelled() => return,
         }
+
         if let Some(cause) = consensus.group().stopped() {
             if !stop.is_cancelled() {
                 tracing::error!(cause, "the Raft core stopped; this master cannot go on");
             }
             return;
         }
+
         let quorum = consensus.quorum();
         let now = (quorum.fresh, quorum.leader, quorum.term);
         if before == Some(now) {
             continue;
         }
+
         match quorum.leader {
             // What is new is how old its copy is.
             Some(_)
@@ -44,6 +47,7 @@ pub(crate) async fn watch_core(consensus: Consensus, stop: CancellationToken) {
             }
             None => {}
         }
+
         before = Some(now);
     }
 }

@@ -106,6 +106,7 @@ async fn rest(consensus: &Consensus) {
             .into_iter()
             .any(|id| id != consensus.id() && consensus.latencies().is_new(id))
     };
+
     for _ in 0..PROBE_EVERY.as_millis() / period::IDLE.as_millis() {
         if has_new() {
             return consensus.next_period(PROBE_EVERY_FRESH).await;
@@ -116,6 +117,7 @@ async fn rest(consensus: &Consensus) {
 
 async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
     let before = consensus.clock().monotonic();
+
     // On the connection of heartbeats and votes: it is theirs whose round trip decides, and it
     // stands before an election.
     let reply = consensus.mesh().ask(id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await;
@@ -138,6 +140,7 @@ async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
         }) => {
             consensus.signer().handle_lost_share(id, lost_share);
             let round_trip = after.saturating_sub(before);
+
             // The answer was given about half a round trip ago.
             let middle = cast::saturating::<i128>((before + round_trip / 2).as_micros());
             Probed {
@@ -162,6 +165,7 @@ async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
         }
         _ => Probed::default(),
     };
+
     consensus.handle_probe(id, probed);
 }
 

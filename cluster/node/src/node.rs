@@ -164,6 +164,7 @@ impl Node {
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
         let core_stop = CancellationToken::new();
+
         let starting = start_group(&config, &edges, &credentials, &tasks, &core_stop);
         let (group, service, mesh, health) = within(edges.group_on.as_ref(), starting).await?;
         let Edges { io, repositories, sessions_on, connections_max, .. } = edges;
@@ -176,9 +177,11 @@ impl Node {
             Arc::clone(&io.entropy),
             config.level,
         );
+
         let replica: Arc<dyn Replica> = Arc::new(consensus.clone());
         let presence = Presence::new(Arc::clone(&replica), io.clone());
         credentials.keep_in(&io.disk, &config.data_dir);
+
         let files = Files::start(&consensus, &repositories, &config.data_dir, &tasks, &stop);
         let pillar = Pillars::new(
             config.pillar.clone(),
@@ -186,6 +189,7 @@ impl Node {
             Arc::clone(&credentials.ring),
             io.clone(),
         );
+
         service.complete(
             consensus.clone(),
             files.clone(),
@@ -193,6 +197,7 @@ impl Node {
             presence.clone(),
             Arc::clone(&credentials),
         );
+
         let keeping = MasterListFile { disk: Arc::clone(&io.disk), dir: config.data_dir.clone() };
         let following = follow_master_list(
             consensus.clone(),
@@ -201,6 +206,7 @@ impl Node {
             keeping,
             stop.clone(),
         );
+
         tasks.spawn(following);
         tasks.spawn(watch_core(consensus.clone(), stop.clone()));
         tasks.spawn(consensus.clone().follow_contact(stop.clone()));
@@ -211,6 +217,7 @@ impl Node {
         if let Some(bootstrap) = bootstrap {
             bootstrap_cluster(&consensus, &credentials.endpoints.mesh, bootstrap).await?;
         }
+
         carried_on(&consensus, &credentials).await?;
         if let Some(drill) = config.drill.clone() {
             let consensus = consensus.clone();
@@ -230,6 +237,7 @@ impl Node {
             &tasks,
             &stop,
         );
+
         let fanout = io.transport.fanout(&config.bind.fanout).await?;
         let identity = (*credentials.identity).clone();
         let publisher =
@@ -244,6 +252,7 @@ impl Node {
         );
         let listener = applier.guard(listener);
         tasks.spawn(stop.clone().run_until_cancelled_owned(applier.run(consensus.clone())));
+
         let parts = Parts {
             replica: Arc::clone(&replica),
             io: io.clone(),
@@ -266,9 +275,11 @@ impl Node {
             rejections: Arc::clone(consensus.rejections()),
             connections_max,
         };
+
         let sessions = {
             // What these two spawn, and what that spawns, runs there.
             let _place = sessions_on.as_ref().map(Handle::enter);
+
             let sessions = Sessions::start(parts, listener, &tasks, stop.clone());
             publish::start(
                 Arc::clone(&replica),
@@ -280,6 +291,7 @@ impl Node {
             );
             sessions
         };
+
         service.open(sessions.clone());
         tasks.spawn(drain::follow(consensus.clone(), sessions.clone(), stop.clone()));
         tasks.spawn(promote::follow(consensus.clone(), sessions.clone(), stop.clone()));
@@ -288,6 +300,7 @@ impl Node {
         sessions.submit_through(Arc::clone(&jobs));
         let watch = Watch::new(replica, presence.clone(), Arc::clone(consensus.rejections()));
         tracing::info!(master = %credentials.master, name = credentials.name, "this master is running");
+
         Ok(Self {
             consensus,
             files,
@@ -330,6 +343,7 @@ impl Node {
             if let Some(Expelled { generation, version }) = self.consensus.expelled() {
                 return NodeError::Removed(removed_words(&self.credentials, generation, version));
             }
+
             tokio::select! {
                 Ok(()) = leader_changes.changed() => {}
                 () = self.consensus.next_period(FAILURE_WATCH_EVERY) => {}
@@ -443,17 +457,20 @@ async fn start_group(
         .map(|(urgent, others)| Places { urgent, others });
     let mesh = Mesh::at(Arc::clone(&edges.mesh), places);
     mesh.learn(&master_list);
+
     let machine = Machine::new(
         state,
         snapshots,
         edges.disk_work.clone(),
         space(config, credentials, tasks, stop)?,
     );
+
     let clock = Arc::clone(&edges.io.clock);
     let mut group = config.group.clone();
     if config.follows_profile && machine.tables().cluster().is_some() {
         group.follow(machine.tables().settings().timing.timing());
     }
+
     let started =
         Group::start(credentials.master, group, Arc::clone(&mesh), log, machine, clock).await;
     let (group, raft) = match (started, health.cause()) {
@@ -478,6 +495,7 @@ fn space(
     let Some(DiskWatch { reserve_bytes }) = config.disk_watch else {
         return Ok(Space::endless(credentials.master));
     };
+
     let name = credentials.name.clone();
     let dir = config.data_dir.clone();
     let quota = config.drill.as_ref().map(Drill::quota);
@@ -502,6 +520,7 @@ fn newest_master_list(
         .verify(&credentials.ca)
         .map_err(|error| refuse(&error))?
         .into_inner();
+
     // Tables that were just restored for practice hold the former generation's, which another CA
     // signed.
     let is_former = |held: &Signed<MasterList>| {
@@ -522,6 +541,7 @@ async fn bootstrap_cluster(
     if consensus.tables().cluster().is_some() {
         return Ok(());
     }
+
     consensus.group().bootstrap(consensus.id(), mesh).await?;
     let request = bootstrap.request.unwrap_or(RequestId::from_bytes([0; 16]));
     let propose = consensus.propose(ProposeRequest::control(bootstrap.command).with_id(request));
@@ -540,10 +560,12 @@ async fn carried_on(consensus: &Consensus, credentials: &Credentials) -> Result<
     if !new_cluster::is_alone(&given, credentials.master) {
         return Ok(());
     }
+
     let reached = || {
         let held = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
         held.is_some_and(|held| !given.replaces(&held))
     };
+
     let mut applied = consensus.applied();
     while !reached() {
         // It elects itself and applies what it held, however long that takes; only standing still
@@ -553,6 +575,7 @@ async fn carried_on(consensus: &Consensus, credentials: &Credentials) -> Result<
             return Err(StartError::Found(ProposeError::Unknown));
         }
     }
+
     Ok(())
 }
 
@@ -597,6 +620,7 @@ async fn follow_master_list(
                 service.admit(master_list.masters.iter().map(|master| master.id).collect());
                 consensus.mesh().learn(&master_list);
                 consensus.handle_master_list(&master_list);
+
                 // The one at hand is the one that was kept before, unless the truth's is the newer
                 // one.
                 if let Some(signed) =
@@ -609,11 +633,13 @@ async fn follow_master_list(
             Ok(_) => {}
             Err(error) => tracing::error!(%error, "a master list was ignored"),
         }
+
         while newest.is_none() {
             let entry = tokio::select! {
                 entry = effects.recv() => entry,
                 () = stop.cancelled() => return,
             };
+
             newest = match entry {
                 Ok(entry) => entry.effects.iter().rev().find_map(|effect| match effect {
                     Effect::MasterList { master_list } => Some(master_list.clone()),

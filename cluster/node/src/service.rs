@@ -148,6 +148,7 @@ impl MeshService for MasterService {
                 .expelled(from)
                 .unwrap_or_else(|| Response::Failed("you are not in the master list".into()));
         }
+
         if let Request::Raft(call) = request {
             return self.raft.answer(from, call).await;
         }
@@ -155,12 +156,14 @@ impl MeshService for MasterService {
         else {
             return Response::Failed("this master is starting".into());
         };
+
         match request {
             Request::Raft(call) => self.raft.answer(from, call).await,
             Request::Propose { mut proposal, bulk, deadline_ms } => {
                 if is_never_forwarded(&proposal.command) {
                     return refuse_forwarded(consensus, from, &proposal.command).await;
                 }
+
                 // The audit log names the master that the connection proved.
                 proposal.by = from;
                 let lane = if bulk { Lane::Bulk } else { Lane::Control };

@@ -54,12 +54,14 @@ impl Bridges {
         if !self.config.enabled {
             return Err(format!("it {} on masters", saltern_sls::USE_BRIDGE));
         }
+
         let idle = || self.idle.lock();
         let mut bridge = idle().pop().unwrap_or_else(|| self.new_bridge());
         if !matches!(request, Request::Lacks { .. }) {
             // What a module has kept in `__context__` may be from a rendering of yesterday.
             bridge.forget_minion();
         }
+
         let own = from_json(&self.config.options.clone().into(), false);
         let options = map_of(pairs(&own).into_iter().chain(pairs(&minion.options)));
         let answer = bridge.request(&Minion { options, ..minion.clone() }, request, &Answers(host));
@@ -86,6 +88,7 @@ impl Bridges {
                 tops.entry(environment).or_default().extend(sls);
             }
         }
+
         Ok(tops)
     }
 }

@@ -83,6 +83,7 @@ impl Entry {
             .result
             .as_ref()
             .map_or_else(|error| error.cause().len(), |pillar| pillar.encoded.len());
+
         own + self
             .reads
             .files
@@ -116,6 +117,7 @@ impl Cache {
         self.bytes -= own.drain(kept..).map(|old| old.bytes()).sum::<usize>();
         self.bytes += entry.bytes();
         own.push_front(Arc::new(entry));
+
         while self.bytes > CACHE_BYTES_MAX
             && let Some((minion, own)) =
                 self.entries.iter_mut().min_by_key(|(_, own)| own.back().map(|entry| entry.made))

@@ -41,6 +41,7 @@ impl Decrypter {
         if let Some(plain) = kept().get(&digest) {
             return Ok(plain.to_vec());
         }
+
         let plain =
             self.programs.stdout(command.env("GNUPGHOME", &self.keydir), ciphertext.as_bytes());
         let plain = plain.map_err(|cause| {
@@ -50,6 +51,7 @@ impl Decrypter {
         if kept.values().map(|text| text.len() + ENTRY_BYTES).sum::<usize>() > KEPT_BYTES_MAX {
             kept.clear();
         }
+
         kept.insert(digest, plain.clone().into());
         Ok(plain)
     }
@@ -70,6 +72,7 @@ impl Decrypt for Decrypter {
                 SOPS_INHERITS.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))),
             );
         }
+
         sops.args(["--decrypt", "--input-type", "yaml", "--output-type", "yaml", "/dev/stdin"]);
         sops.envs(
             Some(("SOPS_AGE_KEY_FILE", self.keydir.join(AGE_KEYS)))

@@ -39,6 +39,7 @@ pub(crate) fn read(
             false,
         ),
     };
+
     if data.kind() == ValueKind::Map || data.is_none() {
         Ok(data)
     } else {
@@ -68,6 +69,7 @@ fn parse(name: &str, bytes: &[u8]) -> Result<Value, String> {
             false,
         ));
     }
+
     data::load(std::str::from_utf8(bytes).map_err(|error| error.to_string())?, false)
         .map_err(|error| error.to_string())
 }
@@ -78,6 +80,7 @@ fn download(host: &Host, http: &Http) -> Result<Vec<u8>, String> {
         let grains = from_json(&host.inputs.grains.clone().into(), false);
         url = fill(&url, ['<', '>'], |grain| find(&grains, &grain.into(), ":"))?;
     }
+
     let mut options = vec![("url", url)];
     options.extend(
         http.header_dict.iter().map(|(name, value)| ("header", format!("{name}: {value}"))),
@@ -114,6 +117,7 @@ fn fill(
         filled.extend(utf8_percent_encode(&value, ENCODED));
         pattern = rest;
     }
+
     Ok(filled + pattern)
 }
 
@@ -128,12 +132,14 @@ fn from_vault(
         .vault
         .as_ref()
         .ok_or("the master's configuration lacks the key `vault`")?;
+
     let path = fill(path.trim_start_matches("path=").trim_matches('/'), ['{', '}'], |name| {
         match name.strip_prefix("pillar[") {
             Some(key) => find(so_far, &key.trim_end_matches(']').into(), "]["),
             None => (name == "minion").then(|| host.inputs.minion.as_str().into()),
         }
     })?;
+
     let mount = ask_vault(host, vault, &format!("sys/internal/ui/mounts/{path}"))?;
     let prefix =
         mount["path"].as_str().ok_or_else(|| format!("{} has no store at {path}", vault.url))?;
@@ -146,6 +152,7 @@ fn from_vault(
             .clone(),
         None => ask_vault(host, vault, &path)?,
     };
+
     let nesting_key = nesting_key.as_deref().filter(|_| !data.is_null());
     Ok(nesting_key.into_iter().fold(from_json(&data, false), |data, key| map_of([(key, data)])))
 }
@@ -162,6 +169,7 @@ fn ask_vault(host: &Host, vault: &Vault, path: &str) -> Result<Json, String> {
             .iter()
             .map(|namespace| ("header", format!("X-Vault-Namespace: {namespace}"))),
     );
+
     options.extend(vault.verify.iter().map(|file| ("cacert", file.clone())));
     let (status, body) = host.wait_for(|programs| programs.get(&options))?;
     let answer: Json = serde_json::from_slice(&body).unwrap_or_default();

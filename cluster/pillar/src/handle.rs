@@ -179,8 +179,10 @@ impl Pillars {
             // The simulation, whose clocks belong to its one thread.
             return work(Rendering::prepare(&self.master, order, Turn::new(None))?);
         }
+
         // What only waits does not keep a master from closing its tables.
         let master = Arc::downgrade(&self.master);
+
         let threads = Arc::clone(&self.threads);
         let turns = Arc::clone(&self.turns);
         let (finish, finished) = oneshot::channel();
@@ -193,6 +195,7 @@ impl Pillars {
                 // The caller may have left.
                 let _ = finish.send(Rendering::prepare(&master, order, turn).and_then(work));
             };
+
             std::thread::Builder::new()
                 .name(RENDER_THREAD.into())
                 .stack_size(STACK_BYTES)
@@ -200,6 +203,7 @@ impl Pillars {
                 .map(drop)
                 .map_err(later)
         });
+
         start.await.map_err(later)??;
         finished.await.unwrap_or_else(|_| {
             Err(Unrendered::plainly("the renderer has crashed: see the master's log"))

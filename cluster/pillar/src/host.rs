@@ -177,6 +177,7 @@ impl Host {
         {
             return Err(format!("the argument {other} is not built in on masters"));
         }
+
         let line = argument(call, 0, "cmd")?;
         let mut command = shell(line);
         if call.keywords.get("python_shell") == Some(&false.into()) {
@@ -186,6 +187,7 @@ impl Host {
             command = Command::new(program);
             command.args(words);
         }
+
         let input = call.keywords.get("stdin").and_then(Value::as_str).unwrap_or_default();
         let output = self.master.programs.run(&mut command, input.as_bytes())?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().into();
@@ -257,6 +259,7 @@ impl Answers for Host {
                     source: &source,
                     names: &names,
                 };
+
                 Answer::Value(
                     self.ask_salt_for_tree(
                         &Minion { grains, pillar, options },

@@ -84,6 +84,7 @@ impl Pillars {
             );
             return Err(ApiError::new(ApiErrorCode::NotFound, message));
         }
+
         let order = Order::of_admin(
             minion,
             &self.current().await.map_err(for_admins)?,
@@ -110,6 +111,7 @@ impl Pillars {
     ) -> Vec<String> {
         let mut revisions = self.master.tables().revisions().pillar;
         revisions.insert(environment.clone(), revision);
+
         let PillarReport { mut errors, rendered, skipped, .. } =
             self.render_all(&revisions, None, for_admin).await;
         if self.unmerged(&revisions).await.contains(&environment.to_string()) {
@@ -118,17 +120,20 @@ impl Pillars {
             if for_admin && errors.is_empty() {
                 errors = self.render_all(&revisions, Some(environment), true).await.errors;
             }
+
             errors.push(format!(
                 "this top.sls counts only with pillarenv={environment} of an admin: \
                  name {environment} in that of base, or see pillar_merge_top_files"
             ));
         }
+
         if skipped > 0 {
             errors.push(format!(
                 "the pillar was tried for {rendered} of {} minions: `saltern doctor` tries more",
                 rendered + skipped
             ));
         }
+
         errors
     }
 
@@ -140,6 +145,7 @@ impl Pillars {
             (report, report.exposed) =
                 futures::join!(self.render_all(&revisions, None, true), self.exposed(&revisions));
         }
+
         report.exposed.extend(external::exposed(&self.master.config.external));
         report.trusts_job_pillar = self.master.config.trusts_job_pillar;
         report.trusts_pillarenv = self.master.config.trusts_pillarenv;
@@ -161,6 +167,7 @@ impl Pillars {
         if others.is_empty() {
             return Vec::new();
         }
+
         let master = self.master.clone();
         let revisions = revisions.clone();
         let look = move || {
@@ -173,6 +180,7 @@ impl Pillars {
             });
             Some(others)
         };
+
         self.master
             .files
             .consensus()
@@ -217,6 +225,7 @@ impl Pillars {
                 "what the target compares holds a secret, and only KEY:* can be asked of that";
             return answer.ok_or_else(|| unrendered(Unrendered::plainly(cause)));
         }
+
         Ok(answer == Some(true))
     }
 
@@ -229,6 +238,7 @@ impl Pillars {
     ) -> PillarReport {
         let minions = self.master.tables().accepted();
         let mut report = PillarReport { skipped: minions.len() as u64, ..PillarReport::default() };
+
         let render = |(_, minion)| async move {
             self.has_pillar(&minion).then_some(())?;
             let order = Order::of_admin(&minion, revisions, only);
@@ -239,10 +249,12 @@ impl Pillars {
             });
             Some((rendered.await.err(), minion))
         };
+
         let results = stream::iter(minions)
             .map(render)
             .buffer_unordered(CHECKS_MAX)
             .take_until(tokio::time::sleep(CHECK_WITHIN));
+
         let mut by_cause: BTreeMap<String, BTreeMap<MinionId, Unrendered>> = BTreeMap::new();
         for result in results.collect::<Vec<_>>().await {
             report.skipped -= 1;
@@ -251,6 +263,7 @@ impl Pillars {
                 by_cause.entry(error.cause().into()).or_default().insert(minion, error);
             }
         }
+
         for (cause, mut minions) in by_cause.into_iter().take(ERRORS_MAX) {
             let Some((first, error)) = minions.pop_first() else { continue };
             let others = if minions.is_empty() {
@@ -261,6 +274,7 @@ impl Pillars {
             let cause = if for_admin { cause } else { error.without_cause(&first) };
             report.errors.push(format!("the pillar of {first}{others} does not render: {cause}"));
         }
+
         report
     }
 
@@ -281,10 +295,12 @@ impl Pillars {
     async fn differing(&self) -> Vec<String> {
         let consensus = self.master.files.consensus();
         let own = &self.master.config.digest();
+
         // It comes from the truth, which has checked it.
         let master_list = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
         let mut others = master_list.map(|master_list| master_list.masters).unwrap_or_default();
         others.retain(|master| master.id != consensus.id());
+
         let asked = others.into_iter().map(|master| async move {
             let answer = consensus
                 .mesh()
@@ -301,6 +317,7 @@ impl Pillars {
         if secrets.is_empty() {
             return Ok(());
         }
+
         let keys = DataKeys::of(self.master.tables(), &self.master.ring)?;
         for secret in secrets {
             match keys.open(&secret) {

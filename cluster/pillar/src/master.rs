@@ -64,6 +64,7 @@ impl Master {
         let decrypter =
             Decrypter::new(programs.clone(), config.gpg_keydir.clone(), config.host_access);
         let workers = Workers::new(config.worker.clone(), io.clock.clone());
+
         let (cache, renderings, secrets) = Default::default();
         let snapshots = Mutex::new(LruCache::new(SNAPSHOTS_MAX));
         let bridges = Bridges::new(config.bridge.clone(), io.clock.clone());
@@ -142,6 +143,7 @@ impl Master {
                 .filter_map(|secret| Some((secret.record.clone(), keys.open(secret).ok()?)));
             *opened = Opened { changed, values: values.collect() };
         }
+
         let given =
             opened.values.iter().filter(|(record, _)| record.readers.include(minion, labels));
         Ok(given.map(|(record, value)| (record.name.clone(), value.to_string())).collect())

@@ -32,6 +32,7 @@ impl Programs {
     pub(crate) fn run(&self, command: &mut Command, input: &[u8]) -> Result<Output, String> {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.env_remove("NOTIFY_SOCKET").current_dir("/").process_group(0).kill_on_drop(true);
+
         let output = self.0.block_on(async {
             let mut child = command.spawn()?;
             let late =
@@ -39,12 +40,14 @@ impl Programs {
             let output = tokio::time::timeout(WITHIN, converse(&mut child, input))
                 .await
                 .unwrap_or_else(late);
+
             // There is an id only until the child has been waited for.
             if let Some(group) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
                 let _ = kill_process_group(group, Signal::KILL);
             }
             output
         });
+
         output.map_err(|error| {
             format!("{} on the master: {error}", command.as_std().get_program().display())
         })
@@ -56,6 +59,7 @@ impl Programs {
         if status.success() {
             return Ok(stdout);
         }
+
         let said = match stderr.len() {
             ..=SAID_BYTES_MAX => String::from_utf8_lossy(&stderr).trim().to_owned(),
             bytes => format!("it wrote {bytes} bytes of errors"),
@@ -95,6 +99,7 @@ async fn converse(child: &mut Child, input: &[u8]) -> io::Result<Output> {
         }
         Ok(())
     };
+
     let ((), stdout, stderr) =
         tokio::try_join!(feed, bounded(child.stdout.take()), bounded(child.stderr.take()))?;
     Ok(Output { status: child.wait().await?, stdout, stderr })

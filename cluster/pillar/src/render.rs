@@ -95,12 +95,14 @@ impl Rendering {
         if !has_reported(&grains) {
             return Err(Unrendered::Later(format!("{minion} has not reported its grains yet")));
         }
+
         grains.insert("id".into(), minion.as_str().into());
         set_labels(&mut grains, &labels);
         let mut unmerged = master.unmerged(&revisions);
         if is_environment_of_admin {
             unmerged.retain(|name| Some(name) != environment.as_ref());
         }
+
         let only_narrows =
             environment.is_some() && !is_environment_of_admin && !master.config.trusts_pillarenv;
         let inputs = Inputs {
@@ -113,6 +115,7 @@ impl Rendering {
             given,
             unmerged,
         };
+
         let snapshot = master.snapshot(&revisions)?;
         let secrets = Secrets::default();
         let host = Host {
@@ -125,6 +128,7 @@ impl Rendering {
             large_place: Mutex::default(),
             target_budget: Mutex::default(),
         };
+
         Ok(Self { host: Arc::new(host) })
     }
 
@@ -149,12 +153,14 @@ impl Rendering {
         if let Some(found) = self.look_up(asked)? {
             return Ok(found);
         }
+
         let Host { master, snapshot, inputs, reads, .. } = &*self.host;
         let result = self.render(None).and_then(|merged| {
             self.note_files(merged.files)?;
             let encoded = self.encode(merged.data)?;
             Ok(Arc::new(Rendered { digest: blake3::hash(&encoded), encoded: encoded.into() }))
         });
+
         if matches!((&result, asked), (Ok(_), _) | (Err(Unrendered::Broken { .. }), Some(_))) {
             let entry = Entry {
                 result: result.clone(),
@@ -166,6 +172,7 @@ impl Rendering {
             };
             master.cache.lock().put(&inputs.minion, entry);
         }
+
         result
     }
 
@@ -173,6 +180,7 @@ impl Rendering {
     pub(crate) fn render<'a>(&'a self, key: Option<&'a str>) -> Result<Merging<'a>, Unrendered> {
         self.host.master.renderings.fetch_add(1, Ordering::Relaxed);
         self.host.secrets.give(self.host.inputs.secrets.clone());
+
         let mut merging = Merging {
             rendering: self,
             key,
@@ -181,6 +189,7 @@ impl Rendering {
             origins: Vec::new(),
             files: BTreeMap::new(),
         };
+
         match self.unnarrowed_tree() {
             Ok(tree) => merging.unnarrowed = tree,
             // An error in the environment that the reader asked for says more than one in another
@@ -192,12 +201,14 @@ impl Rendering {
         if self.host.master.config.external_first {
             steps.reverse();
         }
+
         let merged = steps.iter().try_for_each(|step| step(&mut merging));
         if self.host.snapshot.is_damaged() {
             return Err(Unrendered::Later(
                 "this master cannot read its copy of the pillar: ask another one".into(),
             ));
         }
+
         merged.map(|()| merging)
     }
 
@@ -252,6 +263,7 @@ impl Rendering {
         let Inputs { labels, secrets, .. } = &self.host.inputs;
         let mut derived = self.host.secrets.hidden();
         derived.retain(|text| secrets.values().all(|value| value != text));
+
         let pillar = Pillar {
             tops: self.tops(&data)?,
             data,
@@ -259,6 +271,7 @@ impl Rendering {
             secrets: secrets.clone(),
             derived,
         };
+
         check_depth([&pillar.data]).map_err(|error| Unrendered::plainly(error.to_string()))?;
         let encoded = encode(&pillar);
         if encoded.len() > PILLAR_BYTES_MAX {
@@ -268,6 +281,7 @@ impl Rendering {
             );
             return Err(Unrendered::plainly(cause));
         }
+
         Ok(encoded)
     }
 
@@ -277,6 +291,7 @@ impl Rendering {
         if host.master.config.bridge.tops.is_empty() {
             return Ok(BTreeMap::new());
         }
+
         host.note_volatile();
         host.master.bridges.tops(host, &host.minion(&unpack(packed))).map_err(|cause| {
             Unrendered::of_source("master_tops", &format!("master_tops {cause}"), &host.secrets)
@@ -312,6 +327,7 @@ impl Merging<'_> {
         if tree.weight > LIGHT_BYTES_MAX {
             host.turn.hold();
         }
+
         // It has its turn for good by now, so it never waits for one while others wait for this
         // place.
         *host.large_place.lock() = tree.large_place.filter(|_| tree.weight > SMALL_WEIGHT_BYTES);
@@ -344,6 +360,7 @@ impl Merging<'_> {
             .map_err(|cause| {
                 Unrendered::of_source(&place, &format!("{place}: {cause}"), &host.secrets)
             })?;
+
             if let Some(value) = self.key.and_then(|key| find(&data, &key.into(), ":")) {
                 self.origins.push(Origin {
                     environment: String::new(),
@@ -352,12 +369,15 @@ impl Merging<'_> {
                     value: to_json(&value),
                 });
             }
+
             if let Some(unnarrowed) = unnarrowed {
                 // Merging shares maps between its arguments, so this one gets a copy.
                 self.unnarrowed = Some(self.merged(&unnarrowed, &unpack(&pack(&data)))?);
             }
+
             self.data = self.merged(&so_far, &data)?;
         }
+
         Ok(())
     }
 }

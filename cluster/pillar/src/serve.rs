@@ -42,6 +42,7 @@ impl Pillars {
         if self.master.tables().ordinal_of(minion) != Some(ordinal) {
             return Err(CallError::NotAccepted);
         }
+
         part.map_err(|error| match &error {
             Unrendered::Later(cause) => {
                 tracing::debug!(%minion, cause, "a pillar has to wait");
@@ -72,6 +73,7 @@ impl Pillars {
         let Ok(rendered) = tokio::time::timeout(PENDING_AFTER, rendering).await else {
             return Ok(PillarPart::PENDING);
         };
+
         let entry = rendered?;
         let rest = usize::try_from(offset)
             .ok()
@@ -189,8 +191,10 @@ impl Pillars {
         if job.function != APPLY_PLAN {
             return Ok(job.opened);
         }
+
         let id = job.arguments.first().and_then(|id| id.as_str()?.parse::<PlanId>().ok());
         let plan = id.map(|id| self.master.tables().signed_job(&id.jid)).transpose()?.flatten();
+
         // It comes from the replicated state, whose jobs a master has checked. Of a plan that is
         // forgotten, no grains are known.
         Ok(plan.and_then(|signed| signed.peek().ok()).map_or(LogicalTime::ZERO, |plan| plan.opened))
@@ -206,6 +210,7 @@ impl Pillars {
         if !is_owed()? {
             self.catch_up().await?;
         }
+
         // It comes from the truth, whose jobs a master has checked.
         let job = if is_owed()? {
             tables.signed_job(&jid)?.and_then(|signed| signed.peek().ok())

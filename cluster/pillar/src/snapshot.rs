@@ -38,6 +38,7 @@ impl Snapshot {
                 view.inspect_err(|error| files.report(TreeKind::Pillar, error))?,
             );
         }
+
         let revisions = revisions.clone();
         let files = files.clone();
         Ok(Self {
@@ -85,6 +86,7 @@ impl Tree for Snapshot {
         if let Some(content) = self.contents.read().get(&id) {
             return Ok(Some(content.clone()));
         }
+
         let repository = self.files.repository(TreeKind::Pillar);
         if self
             .checked(repository.infos(&[id]))?
@@ -96,10 +98,12 @@ impl Tree for Snapshot {
                 "{path} has more than {PILLAR_BYTES_MAX} bytes: serve it as a file"
             )));
         }
+
         let content = self.checked(repository.read(id))?.content;
         if self.bytes_read.fetch_add(content.len(), Ordering::Relaxed) < KEPT_BYTES_MAX {
             self.contents.write().insert(id, content.clone());
         }
+
         Ok(Some(content))
     }
 

@@ -97,9 +97,11 @@ impl Browser<'_> {
                 repository.infos(&[file.id])?[0].ok_or(RepositoryError::Missing(file.id))?.size,
             )))
         };
+
         let (id, size) = self.read(&[commit], look).await?.ok_or_else(|| self.no_file(path))?;
         let turn = self.sources.turn_to_read(&self.reader, self.tree).await?;
         let (content, writer) = tokio::io::duplex(256 * 1024);
+
         let sources = Arc::clone(self.sources);
         let tree = self.tree;
         let mut writer = SyncIoBridge::new(writer);
@@ -110,11 +112,13 @@ impl Browser<'_> {
                     Err(RepositoryError::Io(_)) => Ok(()),
                     other => other,
                 });
+
             if let Err(failure) = copied.await {
                 tracing::warn!(%failure, "a file was not sent to its end");
             }
             drop(turn);
         };
+
         Ok((size, content, copy))
     }
 
@@ -229,6 +233,7 @@ fn list_page(
             break;
         }
     }
+
     Ok(page)
 }
 
@@ -261,6 +266,7 @@ fn changes(
         } else {
             None
         };
+
         let diff = texts.map(|(old, new)| {
             similar::TextDiff::configure()
                 .timeout(DIFF_WITHIN)
@@ -268,6 +274,7 @@ fn changes(
                 .unified_diff()
                 .to_string()
         });
+
         diffs_bytes += diff.as_ref().map_or(0, String::len);
         page.push(FileChange { path: path.into(), old, new, diff });
 
@@ -277,6 +284,7 @@ fn changes(
             break;
         }
     }
+
     Ok(page)
 }
 

@@ -73,6 +73,7 @@ impl Built {
             if findings.len() >= FINDINGS_MAX {
                 break;
             }
+
             if candidate.clock.monotonic() >= deadline {
                 let seconds = CHECK_WITHIN.as_secs();
                 warnings.push(format!(
@@ -80,6 +81,7 @@ impl Built {
                 ));
                 break;
             }
+
             let content = repository.read(id).map_err(|error| error.at(&path))?.content;
             findings.extend(candidate.finding(&path, &content, is_sls)?);
         }
@@ -107,6 +109,7 @@ impl Candidate {
                 layer::check(&open(*layer)?)?;
             }
         }
+
         let revision = overlay(&**repository, &all)?;
         let checked = layer::check(&open(revision)?)?;
 
@@ -128,6 +131,7 @@ impl Candidate {
             };
             warnings.extend(hidden.take(FINDINGS_MAX).map(warn));
         }
+
         Ok(Built { candidate: self, revision, to_check, warnings })
     }
 
@@ -152,6 +156,7 @@ impl Candidate {
                 to_check.push(ChangedFile { path: path.clone(), id: entry.id, is_sls });
             }
         }
+
         (to_check, warnings)
     }
 
@@ -161,6 +166,7 @@ impl Candidate {
                 "{path} is a pointer of Git LFS: run `git lfs pull`, then `saltern files push`"
             )));
         }
+
         if is_sls {
             self.pillars.syntax_error(path, content, self.is_confidential)
         } else {

@@ -53,12 +53,14 @@ impl Followers {
         let private: Vec<PathBuf> = private.iter().filter_map(resolve).collect();
         let config = &sources.config;
         let master = credentials.name.clone();
+
         let dir = |tree, path: &PathBuf| Directory {
             path: path.clone(),
             ignored: config.file_ignore_glob.clone(),
             links: config.links(tree),
             private: private.clone(),
         };
+
         let mut watched = Vec::new();
         let mut remotes = Vec::new();
         for tree in TreeKind::ALL {
@@ -71,17 +73,21 @@ impl Followers {
                     dirs,
                 )));
             }
+
             if !config.remotes(tree).is_empty() {
                 remotes.push(Mutex::new(Remotes::new(&sources, tree, credentials)));
             }
         }
+
         let this = Arc::new(Self { sources, master, watched, remotes, webhook: Notify::new() });
         for index in 0..this.watched.len() {
             tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&this).watch(index)));
         }
+
         if !this.remotes.is_empty() {
             tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&this).poll()));
         }
+
         tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&this).report_orphans()));
         this
     }
@@ -141,6 +147,7 @@ impl Followers {
                         ApiErrorCode::NoQuorum | ApiErrorCode::Unknown | ApiErrorCode::Conflict
                     )
                 };
+
                 let pause = if failures.iter().any(will_pass) {
                     LOOK_EVERY
                 } else {
@@ -209,6 +216,7 @@ impl Followers {
                 SourceKind::Remote => config.remotes(tree).is_empty(),
                 SourceKind::Push | SourceKind::Directory => false,
             };
+
             for Source { kind, name, .. } in record.current.sources.iter().filter(has_no_key) {
                 let removal = removal(tree, &record.name, *kind);
                 orphans.push(invalid(format!(
@@ -217,6 +225,7 @@ impl Followers {
                 )));
             }
         }
+
         orphans
     }
 
@@ -226,6 +235,7 @@ impl Followers {
         for failure in &mut failures {
             failure.message = format!("{key}: {:.1000}", failure.message.replace('\n', "; "));
         }
+
         self.sources.files.set_problems(
             tree,
             key,

@@ -105,6 +105,7 @@ impl Sources {
         let RemoveSources { tree, environment, source } = request;
         self.permit(pusher, tree, &environment, true).await?;
         self.confirm().await?;
+
         let current =
             self.current(tree, &environment).ok_or_else(|| no_environment(tree, &environment))?;
         let actor = Some(pusher.actor.clone());
@@ -118,6 +119,7 @@ impl Sources {
                 warnings: Vec::new(),
             });
         };
+
         let _writing = self.files.writing(tree).await;
         let seen = self.of_kind(tree, &environment, kind);
         let subject = format!("removed the source {}", kind.as_str());
@@ -171,6 +173,7 @@ impl Sources {
             }
             return Ok(Pushed { changed: previous.is_some(), ..change.outcome() });
         }
+
         let mut here = None;
         if let Some(current) = current {
             match self.files.require(tree, current.commit).await {
@@ -188,6 +191,7 @@ impl Sources {
                 Err(unavailable) => return Err(unavailable.into()),
             }
         }
+
         let candidate = Candidate {
             sources: sources.clone(),
             changed: change.kind,
@@ -197,6 +201,7 @@ impl Sources {
             pillars: self.pillars.clone(),
             clock: Arc::clone(self.consensus().clock()),
         };
+
         let built =
             self.walk(tree, actor.as_ref(), move |repository| candidate.build(repository)).await?;
         let (commit, warnings) =
@@ -208,6 +213,7 @@ impl Sources {
                 .warnings
                 .extend(self.pillars.check(&environment, commit, actor.role == Role::Admin).await);
         }
+
         let subject = change.subject.clone();
         let forced = change.forced;
         self.files
@@ -239,6 +245,7 @@ impl Sources {
         else {
             return Ok(());
         };
+
         let kind = kind.as_str();
         Err(invalid(format!(
             "no master has the source `{kind}` any more: bring it to this master too, \
@@ -258,6 +265,7 @@ impl Sources {
         else {
             return Ok(());
         };
+
         let action = if force { "files.force-push" } else { "files.push" };
         let target = format!("{tree}/{environment}");
         self.consensus()
@@ -282,6 +290,7 @@ impl Sources {
         {
             return turn(&self.reads, reader).await;
         }
+
         let who = &reader.actor.name;
         let message = format!(
             "{who} may not read the tree {tree}: ask an admin for a token with --push {tree}/base"
@@ -374,6 +383,7 @@ impl Change {
         if replaced != self.seen && replaced != self.sources {
             return Err(overtaken(self.tree, &self.environment, current));
         }
+
         sources.extend(self.sources.iter().cloned());
         sources.sort_by_key(|source| source.rank);
         Ok(sources)

@@ -73,6 +73,7 @@ impl Watched {
     pub(crate) async fn update(&mut self, sources: &Sources) -> Result<(), ApiError> {
         let seen = sources.of_kind(self.tree, &self.environment, SourceKind::Roots);
         self.require_own(sources, &seen)?;
+
         let scans = self.scan(sources).await?;
         let now = sources.consensus().clock().monotonic();
         if let Some(last) = self.last.as_ref().filter(|last| last.scans == scans) {
@@ -91,6 +92,7 @@ impl Watched {
                 Ok(_) | Err(_) => {}
             }
         }
+
         sources.confirm().await?;
         let scans = self.settle(sources, scans).await?;
         let outcome = self.publish(sources, &scans, seen).await;
@@ -130,6 +132,7 @@ impl Watched {
         let dirs = self.dirs.clone();
         let began = clock.monotonic();
         let scans = blocking(move || dirs.iter().map(Directory::scan).collect()).await;
+
         // One slow scan, as from a cold cache, does not lengthen the pause much.
         self.scan_took =
             clock.monotonic().saturating_sub(began).min(self.pause() * 2 / PAUSE_PER_SCAN);
@@ -164,11 +167,13 @@ impl Watched {
         if scans.iter().all(Scan::is_empty) {
             return if seen.is_empty() { Ok(seen) } else { Err(emptied("every directory")) };
         }
+
         let _writing = sources.files.writing(tree).await;
         let mut layers = Vec::new();
         for (index, scan) in scans.iter().enumerate() {
             layers.push(self.store(sources, index, scan.clone()).await?);
         }
+
         let change = Change {
             tree,
             environment: self.environment.clone(),
@@ -180,9 +185,11 @@ impl Watched {
             actor: None,
             notes: scans.iter().flat_map(|scan| scan.notes.clone()).collect(),
         };
+
         for warning in sources.publish(change).await?.warnings {
             tracing::warn!("{}: {warning}", self.key());
         }
+
         Ok(layers)
     }
 
@@ -194,6 +201,7 @@ impl Watched {
     ) -> Result<Source, ApiError> {
         let tree = self.tree;
         let kind = SourceKind::Roots;
+
         let mut dir = self.dirs[index].clone();
         if tree == TreeKind::Files {
             // Every minion reads this tree. Resolved each time, because a root may be a link that
@@ -207,6 +215,7 @@ impl Watched {
                     .filter_map(|path| path.canonicalize().ok()),
             );
         }
+
         let reader = dir.clone();
         let before = self.hashed[index].clone();
         let hashed = Arc::new(blocking(move || reader.hash(&scan, before.as_deref())).await?);

@@ -100,6 +100,7 @@ impl<'a> Room<'a> {
         if bytes > self.left_bytes {
             return Err(self.refuse());
         }
+
         let disk = self.sources.consensus().space().room();
         if bytes > disk.free_bytes.saturating_sub(disk.reserve_bytes) {
             let message = format!(
@@ -121,6 +122,7 @@ impl<'a> Room<'a> {
             if part.is_empty() {
                 break;
             }
+
             size += part.len() as u64;
             if let Err(refusal) = self.require(size) {
                 drop(file);
@@ -129,6 +131,7 @@ impl<'a> Room<'a> {
             }
             file.write_all(&part).await.map_err(failure)?;
         }
+
         file.flush().await.map_err(failure)?;
         file.rewind().await.map_err(failure)?;
         Ok(file.into_std().await)

@@ -70,6 +70,7 @@ mod tests {
         assert!(held.iter().all(Option::is_some));
         assert!(enter_now("ada").await.is_none());
         assert!(enter_now("root").await.is_some());
+
         drop(held);
         assert!(enter_now("ada").await.is_some());
     }

@@ -64,15 +64,18 @@ pub async fn receive(
             "{count} objects are too many: a tree has at most {TREE_FILES_MAX} files"
         )));
     }
+
     let _turn = sources.turn_to_push(pusher).await?;
     let actor = Some(&pusher.actor);
     let mut objects = Room::of(sources, tree, actor).await?.spool(body).await?;
     let _writing = sources.files.writing(tree).await;
+
     // The client may have taken long, so the room is measured again.
     Room::of(sources, tree, actor).await?.reserve(objects.metadata().map_err(failure)?.len())?;
     sources
         .with(tree, move |repository| git(repository)?.receive_objects(count, &mut objects))
         .await?;
+
     let stored = sources.walk(tree, actor, move |repository| {
         match repository
             .missing(&Vec::from_iter(root.modes.into_iter().chain([root.files])))?
@@ -84,6 +87,7 @@ pub async fn receive(
             None => layer::from_root(&**repository, root),
         }
     });
+
     let layer = stored.await?;
     let kind = SourceKind::Directory;
     let rank = sources.config.rank(tree, kind, 0);
@@ -95,6 +99,7 @@ pub async fn receive(
         commit: None,
         master: None,
     };
+
     let change = Change {
         tree,
         environment,
@@ -106,6 +111,7 @@ pub async fn receive(
         actor: Some(pusher.actor.clone()),
         notes: Vec::new(),
     };
+
     sources.publish(change).await
 }
 

@@ -11,6 +11,7 @@ fn fuzz_push_commands() {
     ];
     let push = lines.map(|line| format!("{:04x}{line}", line.len() + 4)).concat() + "0000PACK";
     keep!("push_commands", "shallow", push.into_bytes());
+
     fuzz!("push_commands", |bytes| {
         let Some((commands, rest)) = Commands::parse(bytes) else { return false };
         let report = commands

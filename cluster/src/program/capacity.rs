@@ -29,6 +29,7 @@ pub(super) async fn follow(consensus: &Consensus, minions_max: Option<u64>) -> I
         let active = master_list.map_or(0, |master_list| {
             master_list.masters.iter().filter(|master| master.state == MasterState::Active).count()
         });
+
         let accepted = consensus.tables().counts().accepted;
         let part = part(accepted, cast::saturating::<u64>(active));
         let remedies = remedies(part, minions_max, &Room::read());
@@ -40,6 +41,7 @@ pub(super) async fn follow(consensus: &Consensus, minions_max: Option<u64>) -> I
                 remedies.join(", ")
             );
         }
+
         said = !remedies.is_empty();
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -57,15 +59,18 @@ fn remedies(minions: u64, minions_max: Option<u64>, room: &Room) -> Vec<String> 
     if minions_max.is_some_and(|most| most < minions) {
         remedies.push(format!("minions_max to {minions} in the configuration"));
     }
+
     if needs.descriptors > room.descriptors {
         remedies.push(format!(
             "LimitNOFILE={} in the unit (it is {})",
             needs.descriptors, room.descriptors
         ));
     }
+
     if needs.backlog > room.backlog {
         remedies.push(format!("net.core.somaxconn={} (it is {})", needs.backlog, room.backlog));
     }
+
     if needs.socket_bytes > room.socket_bytes {
         let needed = needs.socket_bytes;
         let given = room.socket_bytes;
@@ -73,6 +78,7 @@ fn remedies(minions: u64, minions_max: Option<u64>, room: &Room) -> Vec<String> 
             "the third number of net.ipv4.tcp_mem to {needed} bytes in pages (it is {given} bytes)"
         ));
     }
+
     remedies
 }
 
@@ -95,6 +101,7 @@ mod tests {
     fn whatever_is_too_small_for_the_fleet_is_named_with_what_it_has_to_be() {
         assert!(remedies(10_000, None, &PLENTY).is_empty());
         assert!(remedies(10_000, Some(10_000), &PLENTY).is_empty());
+
         // minions_max is not set: the limit of open files counts all the same.
         let narrow = Room { descriptors: 20_000, backlog: 128, socket_bytes: 1 << 20 };
         let named = remedies(10_000, None, &narrow).join(", ");
@@ -103,6 +110,7 @@ mod tests {
         {
             assert!(named.contains(words), "{words}: {named}");
         }
+
         assert!(!named.contains("minions_max"), "{named}");
         assert_eq!(
             remedies(3_000, Some(2_000), &PLENTY),

@@ -42,6 +42,7 @@ pub fn look(dir: &Path) -> Result<CheckReport, StoreError> {
         ),
         Err(error) => item("the quarantine", Verdict::Unreadable, error.to_string()),
     };
+
     report.items.push(quarantine);
     match Credentials::load(&SystemDisk, dir) {
         Ok(credentials) => {
@@ -50,6 +51,7 @@ pub fn look(dir: &Path) -> Result<CheckReport, StoreError> {
                 credentials.master, credentials.name, credentials.cluster
             );
             report.items.push(item("the credentials", Verdict::Sound, detail));
+
             // Loading passes a damaged copy over: it is one that the tables hold as well.
             let kept = match credentials.kept_master_list(&SystemDisk, dir) {
                 Ok(_) => item("the kept master list", Verdict::Sound, newest(&credentials)),
@@ -65,6 +67,7 @@ pub fn look(dir: &Path) -> Result<CheckReport, StoreError> {
             report.items.push(item("the credentials", Verdict::Unreadable, error.to_string()))
         }
     }
+
     Ok(report)
 }
 
@@ -101,6 +104,7 @@ pub fn render(report: &CheckReport, dir: &Path, format: Format, remedy: &str) ->
             let width = |column: fn(&CheckItem) -> usize| {
                 report.items.iter().map(column).max().unwrap_or(0)
             };
+
             let states = width(|item| item.verdict.word().len());
             let whats = width(|item| item.name.len());
             let mut text = String::new();
@@ -110,6 +114,7 @@ pub fn render(report: &CheckReport, dir: &Path, format: Format, remedy: &str) ->
                 // Writing to a String does not fail.
                 let _ = writeln!(text, "{state:states$}  {what:whats$}  {}", item.detail);
             }
+
             let _ = if exit_code(report) == 78 {
                 writeln!(
                     text,
@@ -125,6 +130,7 @@ pub fn render(report: &CheckReport, dir: &Path, format: Format, remedy: &str) ->
                     dir.display()
                 )
             };
+
             text
         }
     }
@@ -158,6 +164,7 @@ mod tests {
             let report = report(verdict);
             let text = render(&report, dir, Format::Table, "saltern-master rejoin");
             assert!(exit_code(&report) == code && text.contains(says), "{text}");
+
             let json: serde_json::Value =
                 serde_json::from_str(&render(&report, dir, Format::Json, "")).expect("a document");
             assert_eq!(

@@ -53,6 +53,7 @@ impl Claim {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self(None)),
             Err(error) => return Err(refuse(error)),
         };
+
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self(Some(file))),
             Err(rustix::io::Errno::WOULDBLOCK) => Err(ClaimError::Taken { dir: dir.into() }),
@@ -74,6 +75,7 @@ mod tests {
         let second = Claim::take(home.path()).expect_err("taken");
         assert_eq!(second.exit_code(), 75);
         assert!(second.to_string().contains(&home.path().display().to_string()), "{second}");
+
         drop(first);
         Claim::take(home.path()).expect("free again");
         Claim::take(&home.path().join("absent")).expect("nothing to take");

@@ -70,6 +70,7 @@ pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), 
     for step in &answer.plan.steps {
         println!("{step}");
     }
+
     let mut told = None;
     let waited = async {
         while !answer.complete {
@@ -82,6 +83,7 @@ pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), 
         }
         Ok::<_, DrainError>(())
     };
+
     match tokio::time::timeout(within, waited).await {
         Ok(done) => done?,
         Err(_) => {
@@ -89,6 +91,7 @@ pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), 
             return Err(DrainError::Late { seconds: within.as_secs(), waits_for }.into());
         }
     }
+
     if stay {
         println!(
             "{} is drained and goes on as a member; take it back with: saltern-master undrain",
@@ -96,6 +99,7 @@ pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), 
         );
         return Ok(());
     }
+
     api.ask::<_, ()>("/v1/master/stop", &()).await?;
     let ended = async {
         while UnixStream::connect(&config.socket).await.is_ok() {
@@ -161,6 +165,7 @@ impl LocalApi<'_> {
         if let Ok(Answer { value, .. }) = serde_json::from_slice::<Answer<T>>(&bytes) {
             return Ok(value);
         }
+
         match serde_json::from_slice::<ApiErrorBody>(&bytes) {
             Ok(ApiErrorBody { error }) => Err(DrainError::Refused(error)),
             Err(error) => Err(unreached(format!(

@@ -62,6 +62,7 @@ pub fn require_same_settings(
     if changes.is_empty() {
         return Ok(());
     }
+
     let votes = |peer: &&MasterRecord| {
         peer.id != held.master && peer.role == Role::Voter && peer.state != MasterState::Joining
     };
@@ -69,6 +70,7 @@ pub fn require_same_settings(
         .master_list
         .verify(&held.ca)
         .map_or(0, |master_list| master_list.masters.iter().filter(votes).count());
+
     let remedy = if others < 2 {
         REPLACE.to_owned()
     } else {
@@ -77,6 +79,7 @@ pub fn require_same_settings(
              {rejoin} --force"
         )
     };
+
     Err(Mismatch::Settings { changes: changes.join(", "), remedy })
 }
 

@@ -36,6 +36,7 @@ pub async fn wait_for_room(config: &Config, credentials: &Credentials) {
         reserve_bytes: config.disk_reserve_mib.map(|mib| mib.saturating_mul(1024 * 1024)),
         quota: None,
     };
+
     let mut told = false;
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -46,6 +47,7 @@ pub async fn wait_for_room(config: &Config, credentials: &Credentials) {
         if !std::mem::replace(&mut told, true) {
             tracing::warn!(reason = %room, "this master waits for room on its disk, and then goes on by itself");
         }
+
         // Outside systemd this does nothing.
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Watchdog]);
     }

@@ -266,6 +266,7 @@ async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u
             MasterCliError::Core(format!("process {parent} cannot be thawed: {error}"))
         });
     }
+
     let uname = rustix::system::uname();
     let config =
         Config::load(&arguments.flags, std::env::vars(), &uname.nodename().to_string_lossy())?;
@@ -275,6 +276,7 @@ async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u
         let inputs = Inputs::receive(std::io::stdin()).map_err(not_run)?;
         return work(arguments, config, inputs, beside).await;
     }
+
     let inputs = open_inputs(&arguments.command, &config)?;
     let owner = Owner::of(&config.data_dir).filter(|_| arguments.command.writes_data_dir());
     let as_owner = owner.map(|owner| owner.command(&inputs));
@@ -284,8 +286,10 @@ async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u
             None => work(arguments, config, inputs, beside).await,
         };
     };
+
     // This process stays, to take the root key out of the safe again if no cluster comes to be.
     let new = new.clone();
+
     let exit_code =
         |status: ExitStatus| status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(70);
     let done = match as_owner {
@@ -294,6 +298,7 @@ async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u
         }
         None => work(arguments, config.clone(), inputs, beside).await,
     };
+
     new.discard_unless_bootstrapped(&config);
     done
 }
@@ -328,10 +333,12 @@ fn join_token(shown: Option<String>) -> Result<Zeroizing<String>, MasterCliError
                      saltern-master join)";
         return Err(MasterCliError::JoinToken(cause.into()));
     }
+
     let unread = |error: std::io::Error| MasterCliError::JoinToken(format!("no token: {error}"));
     if std::io::stdin().is_terminal() {
         return ask_secret("Join token: ").map_err(unread);
     }
+
     let mut line = Zeroizing::new(String::new());
     std::io::stdin().lock().take(JOIN_TOKEN_BYTES_MAX).read_line(&mut line).map_err(unread)?;
     Ok(Zeroizing::new(line.trim().to_owned()))
@@ -353,6 +360,7 @@ async fn work(
                 &SystemEntropy,
                 &SystemClock::new(),
             )?;
+
             println!("{bootstrapped}\n\n{}", arguments.advice());
             Ok(0)
         }
@@ -398,6 +406,7 @@ async fn work(
         MasterCommand::Check { output } => {
             let _claim = Claim::take(&config.data_dir)?;
             let dir = config.data_dir.clone();
+
             let looked = tokio::task::spawn_blocking(move || check::look(&dir)).await;
             let report = looked
                 .map_err(|error| MasterCliError::Core(format!("the check ended early: {error}")))?;

@@ -64,6 +64,7 @@ impl Owner {
         if !rustix::process::geteuid().is_root() {
             return None;
         }
+
         // Without a slash at its end, behind which a link would be followed.
         let dir = std::path::absolute(dir.components().as_path()).ok()?;
         let mut entries = dir.ancestors().filter_map(|path| path.symlink_metadata().ok());
@@ -81,6 +82,7 @@ impl Owner {
         if inputs.root_key.is_some() || inputs.archive.is_some() {
             command.arg("--inputs-on-stdin").stdin(inputs.send()?);
         }
+
         command.args(std::env::args_os().skip(1));
         Ok(command)
     }
@@ -103,6 +105,7 @@ impl Inputs {
         if let Some(RecvAncillaryMessage::ScmRights(mut files)) = control.drain().next() {
             inputs.archive = files.next().map(File::from);
         }
+
         Ok(inputs)
     }
 

@@ -80,6 +80,7 @@ pub async fn run(
             }
         }
     };
+
     let done = tokio::task::spawn_blocking(work).await;
     let text: Result<String, MasterCliError> =
         done.map_err(|error| MasterCliError::Core(format!("the command ended early: {error}")))?;

@@ -106,6 +106,7 @@ impl NewRootKey {
             .parent()
             .filter(|parent| !parent.as_os_str().is_empty())
             .unwrap_or(Path::new("."));
+
         if dir(parent).starts_with(dir(data_dir)) {
             let file = self.root_key.display();
             let cause = format!(
@@ -114,6 +115,7 @@ impl NewRootKey {
             );
             return Err(MasterCliError::RootKey(cause));
         }
+
         Ok(())
     }
 
@@ -128,6 +130,7 @@ impl NewRootKey {
             }
             _ => error.to_string(),
         })?;
+
         let parent = self
             .root_key
             .parent()
@@ -150,6 +153,7 @@ impl HeldRootKey {
                 self.root_key.display()
             ))
         };
+
         let read = SystemDisk
             .read(&self.root_key, FILE_BYTES_MAX)
             .map_err(|error| MasterCliError::RootKey(error.to_string()))?;
@@ -182,6 +186,7 @@ pub fn run(config: &Config, command: &RootKeyCommand) -> Result<String, MasterCl
                 .take(TEXT_BYTES_MAX)
                 .read_to_string(&mut text)
                 .map_err(|error| MasterCliError::RootKey(error.to_string()))?;
+
             let key = combine(&text).map_err(MasterCliError::RootKey)?;
             if key.public_key() != credentials.ca {
                 let cause = "these parts do not make up the root key: \
@@ -189,6 +194,7 @@ pub fn run(config: &Config, command: &RootKeyCommand) -> Result<String, MasterCl
                              all printed while no master came or went";
                 return Err(MasterCliError::RootKey(cause.into()));
             }
+
             let root_key = RootKey { cluster: credentials.cluster, key };
             new.write(&root_key, &passphrase).map_err(|cause| {
                 MasterCliError::RootKey(format!("{}: {cause}", new.root_key.display()))
@@ -210,17 +216,20 @@ fn combine(text: &str) -> Result<Share, String> {
             hex::decode_to_slice(words.next()?, bytes.as_mut_slice()).ok()?;
             Some((MasterId(master), Share::from_bytes(&bytes).ok()?))
         };
+
         let part = read()
             .ok_or("a line on standard input was not printed by `saltern-master root-key part`")?;
         if parts.iter().all(|(master, _)| *master != part.0) {
             parts.push(part);
         }
     }
+
     if parts.is_empty() {
         return Err("there is no part of the root key on standard input: \
                     see `saltern-master root-key write --help`"
             .into());
     }
+
     Ok(Share::combine(&parts))
 }
 
@@ -248,6 +257,7 @@ fn passphrase(file: Option<&Path>, asked: Asked) -> Result<Zeroizing<String>, Ma
         let text = Zeroizing::new(text.map_err(|_| refuse("it is not text".into()))?);
         return Ok(trimmed(&text));
     }
+
     let missing = |error: io::Error| {
         MasterCliError::Passphrase(format!(
             "no passphrase: {error}; give one with --passphrase-file"
@@ -261,11 +271,13 @@ fn passphrase(file: Option<&Path>, asked: Asked) -> Result<Zeroizing<String>, Ma
     if asked == Asked::Held {
         return ask_secret("Passphrase of the root key: ").map_err(missing);
     }
+
     let given = ask_secret("Passphrase for the root key (12 bytes or more): ").map_err(missing)?;
     if *ask_secret("The same again: ").map_err(missing)? != *given {
         return Err(MasterCliError::Passphrase(
             "the two passphrases differ: nothing was written".into(),
         ));
     }
+
     Ok(given)
 }

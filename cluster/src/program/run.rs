@@ -54,6 +54,7 @@ pub async fn run(
     logging::start(&config);
     end_on_panic();
     saltern_pubsub::signals::log_user_signals().map_err(MasterCliError::Signals)?;
+
     let credentials = Arc::new(Credentials::load(&SystemDisk, &config.data_dir)?);
     let doubted = Quarantine::read(&SystemDisk, &config.data_dir);
     let path = || config.data_dir.join(QUARANTINE_FILE).display().to_string();
@@ -63,11 +64,14 @@ pub async fn run(
         let cause = format!("{} (since {})", quarantine.cause, quarantine.since);
         return Err(take_no_part(&config, &credentials, &cause, remedy).await);
     }
+
     enrolled::require_same_settings(&config, &credentials, remedy)?;
     if full_disk::was_met() {
         full_disk::wait_for_room(&config, &credentials).await;
     }
+
     let limits = connection_limits(&config)?;
+
     // Everything that follows writes; what the stores would say of a disk that takes nothing is
     // harder to read.
     require_writable(&config.data_dir)?;
@@ -77,6 +81,7 @@ pub async fn run(
             .from_interface(config.interface)
             .with_congestion(config.tcp_congestion.clone()),
     ));
+
     if let Some(master_list) = removed::look(&credentials, &mesh).await {
         return Err(MasterCliError::Removed(removed_words(
             &credentials,
@@ -84,18 +89,22 @@ pub async fn run(
             master_list.version,
         )));
     }
+
     if let Some(cause) =
         wiped::look(&config.data_dir, &credentials, &mesh, bootstrap.is_some()).await
     {
         return Err(quarantine(&config, &credentials, &cause, remedy).await);
     }
+
     let isolation = Isolation::start()
         .map_err(|error| MasterCliError::Core(format!("it cannot start its threads: {error}")))?;
     let drill = Drill::new(Arc::new(SystemClock::new()));
     let (edges, proxy) = edges(&config, &credentials, limits, &isolation, &drill)?;
+
     // The API's addresses are taken first: a second master with the same configuration ends here,
     // before it touches a log.
     let tcp = saltern_api::http::bind_tcp(config.bind(config.api_port))?;
+
     let node =
         match Node::start(node_config(&config, &drill), edges, Arc::clone(&credentials), bootstrap)
             .await
@@ -109,6 +118,7 @@ pub async fn run(
                 return Err(quarantine(&config, &credentials, &cause, remedy).await);
             }
         };
+
     bootstrap::settle(&SystemDisk, &config.data_dir)?;
     let unix = saltern_api::http::bind_unix(&config.socket).await?;
     let token = bootstrap::api_token(&SystemDisk, &config.api_token_file);
@@ -117,6 +127,7 @@ pub async fn run(
         source,
     })?;
     let schedule = config.backup.clone().map(|plan| BackupSchedule::start(plan, &node));
+
     for destination in config.audit_copies.clone() {
         let copy = saltern_node::audit_export::run(
             destination,
@@ -126,13 +137,16 @@ pub async fn run(
         );
         node.tasks().spawn(node.stopping().clone().run_until_cancelled_owned(copy));
     }
+
     let api = Api::new(&node, token, Some(proxy), schedule, follow_sources(&config, &node));
     let page = page::certificate(&SystemDisk, &config.data_dir, &page_hosts(&config))?;
     saltern_api::server::serve(&api, unix, tcp, config.tcp_congestion.clone(), page, &node)?;
     beside(&node);
     let mut stop_signals = StopSignals::listen().map_err(MasterCliError::Signals)?;
+
     // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
+
     let failure = tokio::select! {
         failure = node.failed() => Some(failure),
         () = stop_signals.next() => None,
@@ -149,6 +163,7 @@ pub async fn run(
         never = watchdog::feed(&api, Some(isolation.sessions.clone())) => match never {},
         never = capacity::follow(&node.consensus, config.minions_max) => match never {},
     };
+
     drop(api);
     if let Some(NodeError::Disk(cause) | NodeError::Core(cause)) = &failure
         && StoreError::says_full(cause)
@@ -157,6 +172,7 @@ pub async fn run(
         let error = full_disk::start_anew();
         tracing::error!(%error, "this master cannot start anew");
     }
+
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
     if failure.is_none() {
         tokio::select! {
@@ -165,9 +181,12 @@ pub async fn run(
             () = stop_signals.next() => {}
         }
     }
+
     stop(node).await;
+
     // The socket is this master's own; the next start would replace it anyway.
     let _ = std::fs::remove_file(&config.socket);
+
     match failure {
         None if drill.is_to_start_anew() => Err(start_anew()),
         None => Ok(()),
@@ -203,6 +222,7 @@ fn follow_sources(config: &Config, node: &Node) -> Arc<Followers> {
         config.sources.clone(),
         &config.data_dir,
     );
+
     let mut private =
         vec![config.data_dir.clone(), config.api_token_file.clone(), "/etc/saltern".into()];
     private.push(config.pillar.gpg_keydir.clone());
@@ -218,6 +238,7 @@ fn page_hosts(config: &Config) -> Vec<String> {
         "localhost".into(),
         "127.0.0.1".into(),
     ];
+
     hosts.dedup();
     hosts
 }
@@ -245,6 +266,7 @@ async fn quarantine(
         cause: cause_of(cause),
         since: LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros()),
     };
+
     if let Err(error) = quarantine.write(&SystemDisk, &config.data_dir) {
         // It ends all the same. The next start meets the same bytes.
         tracing::error!(%error, "the quarantine cannot be written down");
@@ -261,6 +283,7 @@ async fn take_no_part(
 ) -> MasterCliError {
     tracing::error!(master = %credentials.master, cause, remedy, "this master is quarantined and takes no part");
     let status = format!("quarantined: {cause}; run `{remedy}`");
+
     // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Status(&status)]);
     match (TlsMesh::of(credentials), credentials.master_list.verify(&credentials.ca)) {
@@ -277,6 +300,7 @@ async fn take_no_part(
         (Err(error), _) => tracing::warn!(%error, "the other masters cannot be told"),
         (_, Err(error)) => tracing::warn!(%error, "the other masters cannot be told"),
     }
+
     MasterCliError::Quarantined { cause: cause.into(), remedy: remedy.into() }
 }
 
@@ -292,6 +316,7 @@ fn connection_limits(config: &Config) -> Result<ConnectionLimits, MasterCliError
     if let Some(wanted) = config.connections_per_address_max {
         limits.connections_per_address_max = cast::saturating::<usize>(wanted);
     }
+
     limits.congestion = config.tcp_congestion.clone();
     let connections = limits.connections_max;
     let descriptors = room.descriptors;
@@ -320,6 +345,7 @@ fn edges(
     })?;
     let proxy = ZmtpProxy { counters: transport.counters(), violations: transport.violations() };
     let entropy = Arc::new(SystemEntropy);
+
     let transport = Arc::new(GuardedTransport::new(Arc::new(transport), drill.clone()));
     let clock = Arc::new(GuardedClock::new(drill.clock(), drill.clone()));
     let io = Io { transport, clock, entropy, disk: Arc::new(SystemDisk) };
@@ -334,14 +360,17 @@ fn edges(
         sessions_on: Some(isolation.sessions.clone()),
         connections_max,
     };
+
     Ok((edges, proxy))
 }
 
 fn node_config(config: &Config, drill: &Drill) -> NodeConfig {
     let bind = |port| bind_address(config.interface, port);
     let mut pillar = config.pillar.clone();
+
     // This very program, even after an upgrade replaced its file.
     pillar.worker.program = Some("/proc/self/exe".into());
+
     NodeConfig {
         pillar,
         data_dir: config.data_dir.clone(),

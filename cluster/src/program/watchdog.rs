@@ -24,7 +24,9 @@ pub(super) async fn feed(api: &Api, sessions: Option<Handle>) -> Infallible {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return std::future::pending().await;
     }
+
     let watched = sd_notify::watchdog_enabled();
+
     // Twice as often as it has to be: one late answer is not yet the end.
     let every = watched.map_or(STATUS_EVERY, |within| (within / 2).min(STATUS_EVERY));
     let mut mute = None;
@@ -70,6 +72,7 @@ fn status(api: &Api) -> String {
         Some(leader) => format!("follows master {leader} in term {}", quorum.term),
         None => format!("no leader in term {}", quorum.term),
     };
+
     let minions = api.presence.sessions_of(api.consensus.id()).unwrap_or(0);
     format!("{role}; {minions} minions here; revision {}", api.consensus.revision())
 }

@@ -166,6 +166,7 @@ mod tests {
             begun_ns: 5,
             ended_ns: NEVER,
         });
+
         let phase = Op::Phase { phase: "faults".into() };
         history.mark("nemesis", phase, true, Duration::from_nanos(7));
         let bytes = to_bytes(&history.operations());
@@ -176,6 +177,7 @@ mod tests {
              false,\"ver\":0,\"t0\":5,\"t1\":-1}\n{\"p\":\"nemesis\",\"f\":\"phase\",\"k\":\"\
              faults\",\"ok\":true,\"ver\":0,\"t0\":7,\"t1\":7}\n"
         );
+
         assert_eq!(read::<Op>(&text).expect("reads"), history.operations());
     }
 }

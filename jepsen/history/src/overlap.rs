@@ -63,6 +63,7 @@ pub fn check(job: &str, size: u64, executions: &[Execution]) -> Result<(), Overl
             return Err(Overlap { job: job.to_owned(), size, minions });
         }
     }
+
     Ok(())
 }
 

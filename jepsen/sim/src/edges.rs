@@ -246,6 +246,7 @@ impl Disk for SimDisk {
                 .extend_from_slice(&bytes[..bytes.len() / 2]);
             return Err(refused);
         }
+
         self.change(path, Planted::JournalNotFsynced);
         self.files.lock().entry(path.into()).or_default().extend_from_slice(bytes);
         Ok(())
@@ -301,6 +302,7 @@ mod tests {
             Some(b"12".as_slice())
         );
         assert!(disk.read(Path::new("/m/b"), 2).is_err(), "longer than asked for");
+
         disk.remove(Path::new("/m/b")).expect("removed");
         assert_eq!(disk.read(Path::new("/m/b"), 10).expect("read"), None);
     }
@@ -315,6 +317,7 @@ mod tests {
         assert!(
             disk.replace(path, b"new").is_err() && disk.remove(path).is_err() && disk.is_refusing()
         );
+
         disk.refuse(None);
         assert_eq!(
             disk.read(path, 10).expect("read").as_deref(),
@@ -323,6 +326,7 @@ mod tests {
         );
         assert!(disk.rot(path, 6 * 8 + 1), "counted around");
         assert_eq!(disk.read(path, 10).expect("read").as_deref(), Some(b"323456".as_slice()));
+
         disk.format();
         assert!(!disk.rot(path, 1) && disk.list(Path::new("/m")).expect("listed").is_empty());
     }
@@ -337,6 +341,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(250)).await;
             assert_eq!(clock.monotonic(), Duration::from_millis(250));
             assert_eq!(clock.wall_unix_micros(), WALL_MICROS_FIRST + 750_000 - 1_000_000);
+
             wall.step(300_000);
             wall.drift(turmoil::sim_elapsed().unwrap_or_default(), 100);
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -170,6 +170,7 @@ mod tests {
             begun_ns: 5,
             ended_ns: NEVER,
         });
+
         history.note("nemesis", Op::Fault { fault: "crash m1".into() }, 0, Duration::from_nanos(7));
         let bytes = to_bytes(&history.operations());
         let text = String::from_utf8(bytes).expect("text");
@@ -179,6 +180,7 @@ mod tests {
              false,\"ver\":0,\"t0\":5,\"t1\":-1}\n{\"p\":\"nemesis\",\"f\":\"fault\",\"k\":\"\
              crash m1\",\"ok\":true,\"ver\":0,\"t0\":7,\"t1\":7}\n"
         );
+
         assert_eq!(read::<Op>(&text).expect("reads"), history.operations());
     }
 }

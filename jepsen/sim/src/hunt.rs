@@ -89,6 +89,7 @@ impl fmt::Display for Caught {
                 "| planted: {bug} | not caught by simulation `{nemesis}` | after {after} |"
             );
         };
+
         if self.also_without {
             return write!(
                 f,
@@ -97,6 +98,7 @@ impl fmt::Display for Caught {
                 by.seed
             );
         }
+
         let what = self.broken.first().map_or("", String::as_str).replace('|', "/");
         let short: String = what.chars().take(160).collect();
         write!(
@@ -134,6 +136,7 @@ impl Hunt {
             simulated: Duration::ZERO,
             also_without: false,
         };
+
         for seed in first..first.saturating_add(seeds_max) {
             let tried = outcome(program, self.options(seed))?;
             caught.runs += 1;
@@ -141,11 +144,13 @@ impl Hunt {
             if tried.broken.is_empty() || tried.is_empty {
                 continue;
             }
+
             let without = outcome(program, Options { planted: None, ..tried.options })?;
             caught.also_without = !without.broken.is_empty();
             (caught.by, caught.broken) = (Some(tried.options), tried.broken);
             break;
         }
+
         Ok(caught)
     }
 }

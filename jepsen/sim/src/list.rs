@@ -41,11 +41,13 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
     if let Some(before) = before {
         files.require(tree, before).await?;
     }
+
     let _writing = files.writing(tree).await;
     let written = files.with(tree, move |repository| {
         let list = before.map_or(Ok(Vec::new()), |before| read(Arc::clone(repository), before))?;
         let lines: String =
             list.iter().chain([&number]).map(|number| format!("{number}\n")).collect();
+
         // Each copy begins with its name, so that they are two objects.
         let [first, second] = COPIES.map(|path| format!("{path}\n{lines}"));
         layer::from_files(
@@ -53,6 +55,7 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
             &[(COPIES[0], first.as_bytes()), (COPIES[1], second.as_bytes())],
         )
     });
+
     let commit = written.await.map_err(|error| {
         let code = if matches!(error, RepositoryError::Refused(_)) {
             ApiErrorCode::Internal
@@ -61,6 +64,7 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         };
         ApiError::new(code, error.to_string())
     })?;
+
     let sources = vec![Source {
         kind: SourceKind::Directory,
         name: "list".into(),
@@ -69,6 +73,7 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         commit: None,
         master: None,
     }];
+
     let advance = Advance {
         tree,
         environment,
@@ -78,5 +83,6 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         subject: number.to_string(),
         forced: false,
     };
+
     files.advance(None, advance, None).await
 }

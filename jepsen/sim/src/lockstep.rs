@@ -53,6 +53,7 @@ pub async fn run(work: Work, context: Context, relay: Relay) -> Outcome {
     std::thread::spawn(move || {
         drop(tell.send(Turn::Ended(call(work, context, Lockstep(tell.clone())))))
     });
+
     loop {
         let turn = turns.recv().unwrap_or_else(|_| {
             Turn::Ended(Err(FunctionError::Failed("the engine panicked".into())))
@@ -76,6 +77,7 @@ fn call(mut work: Work, context: Context, masters: Lockstep) -> Outcomes {
         masters: Some(Arc::new(masters)),
         revisions: work.revisions.clone(),
     };
+
     let (_, settings) = work.host.take().unwrap_or_default();
     let context = Context { job: Some(work.jid), clock: Arc::new(StoppedClock), ..context };
     Engine::at(context, settings, site).call(&work.invocation())

@@ -54,6 +54,7 @@ fn note_panic(info: &PanicHookInfo<'_>, usual: &dyn Fn(&PanicHookInfo<'_>)) {
     if !IS_RUN.get() {
         return usual(info);
     }
+
     FIRST_PANIC.with_borrow_mut(|first| {
         if first.is_none() {
             *first = Some(in_words(info));
@@ -130,6 +131,7 @@ pub fn outcome_of(options: Options, done: &Result<Run, RunError>) -> Outcome {
                     Duration::ZERO
                 }
             };
+
             let broken = vec![error.to_string()];
             Outcome { options, broken, is_empty: false, operations: 0, digest: [0; 32], simulated }
         }
@@ -152,6 +154,7 @@ pub fn run_all(all: &[Options], told: impl Fn(&Outcome) + Sync) -> Vec<Outcome> 
             });
         }
     });
+
     let mut done = done.into_inner();
     done.sort_by_key(|(at, _)| *at);
     done.into_iter().map(|(_, outcome)| outcome).collect()

@@ -90,6 +90,7 @@ impl Miner {
             }
             Phase::Running { jid } => return self.look(*jid, now, masters),
         }
+
         None
     }
 
@@ -102,6 +103,7 @@ impl Miner {
         else {
             return self.pause(now);
         };
+
         let submit = Submit {
             target: Target { kind: TargetKind::List, expression: self.minion.name() },
             function: "mine.send".into(),
@@ -112,12 +114,14 @@ impl Miner {
             subset: None,
             raw_arguments: Vec::new(),
         };
+
         let request = self.request;
         let ticket = requests.ask(Ask::Submit {
             submit: Box::new(submit),
             user: request.to_string(),
             request,
         });
+
         self.phase = Phase::Asked {
             requests,
             master,
@@ -163,6 +167,7 @@ impl Miner {
                 .ok()
                 .flatten()
                 .is_some_and(|record| record.done.is_some());
+
             if done {
                 let returns = consensus.tables().returns(&jid).unwrap_or_default();
                 let worked = |outcome: &saltern_wire::job::Outcome| {
@@ -173,12 +178,14 @@ impl Miner {
                 break;
             }
         }
+
         let (worked, at) = settled?;
         self.phase =
             Phase::Idle { until: now + Duration::from_millis(self.rng.random_range(20..400)) };
         if !worked {
             return None;
         }
+
         let value = self.value;
         let minion = self.minion;
         self.history.note("miner", Op::Mine { minion: minion.name(), value }, at.0, now);

@@ -171,6 +171,7 @@ impl Operator {
             rng.fill_bytes(bytes);
             RequestId::from_bytes(*bytes)
         };
+
         if let Some((minion, accepts)) = self.keys.last().cloned() {
             let request = request(&mut self.rng, &mut bytes);
             let name = minion.to_string();
@@ -181,9 +182,11 @@ impl Operator {
             };
             return Some(Box::new(Wish { request, ask, op, begun: now, open: false }));
         }
+
         if !submitting {
             return None;
         }
+
         let request = request(&mut self.rng, &mut bytes);
         let all = &self.load.minions;
         let count = self.rng.random_range(1..=all.len());
@@ -193,6 +196,7 @@ impl Operator {
         let seconds = f64::from(self.rng.random_range(0..1_500_u32)) / 1_000.0;
         let ttl_ms =
             if self.rng.random_bool(0.1) { self.rng.random_range(TTL_MS_SHORT) } else { TTL_MS };
+
         // Turn by turn, so each of them is short.
         let is_batch = self.load.batches
             && self.rng.random_bool(if self.load.short_slots { 0.9 } else { 0.2 });
@@ -202,6 +206,7 @@ impl Operator {
             let wait_ms = self.rng.random_range(0..100);
             Batch { size, wait_ms, failhard: false }
         });
+
         let (ttl_ms, seconds) = match (is_batch, self.load.short_slots) {
             (false, _) => (ttl_ms, seconds),
             (true, false) => (TTL_MS, seconds / 10.0),
@@ -211,11 +216,13 @@ impl Operator {
                 (self.rng.random_range(TTL_MS_SHORT), seconds)
             }
         };
+
         let (function, argument) = match (pure, self.load.runs) {
             (true, _) => ("test.echo", "here".into()),
             (false, true) => ("state.apply", crate::runs::SLS.into()),
             (false, false) => ("test.sleep", seconds.into()),
         };
+
         let submit = Submit {
             target: Target { kind: TargetKind::List, expression },
             function: function.into(),
@@ -226,6 +233,7 @@ impl Operator {
             subset: None,
             raw_arguments: Vec::new(),
         };
+
         let ask = Ask::Submit { submit: Box::new(submit), user: request.to_string(), request };
         let op = Op::Submit { request: request.to_string(), minions, jid: None };
         Some(Box::new(Wish { request, ask, op, begun: now, open: false }))
@@ -243,6 +251,7 @@ impl Operator {
         else {
             return self.pause(wish, now);
         };
+
         self.ask_twice(&mut wish, master, &living, masters);
         let ticket = requests.ask(wish.ask.clone());
         let boot = masters[master].boots.get();
@@ -261,6 +270,7 @@ impl Operator {
         if !self.load.doubled || !self.rng.random_bool(DOUBLED) {
             return;
         }
+
         let others: Vec<usize> = living.iter().copied().filter(|at| *at != first).collect();
         let other = others
             .choose(&mut self.rng)
@@ -333,6 +343,7 @@ impl Operator {
                 }
             },
         }
+
         Phase::Idle { until: now + Duration::from_millis(self.rng.random_range(20..600)) }
     }
 

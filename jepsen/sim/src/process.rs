@@ -58,12 +58,14 @@ fn read(options: Options, output: &Output) -> Result<Outcome> {
         let Summary { broken, is_empty, operations, digest, simulated } = told;
         return Ok(Outcome { options, broken, is_empty, operations, digest, simulated });
     }
+
     if output.status.signal() != Some(SIGABRT) {
         return Err(Error::other(format!(
             "{options}: it ended without an outcome: {}",
             output.status
         )));
     }
+
     let broken = vec![format!("the process aborted: {}", first_panic(&said))];
     Ok(Outcome {
         options,

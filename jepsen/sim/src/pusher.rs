@@ -92,6 +92,7 @@ impl Pusher {
                 None => {}
             }
         }
+
         if pushing && now >= self.next_at && self.open.len() < PUSHES_MAX {
             // Every third one has a rival in the next step.
             let pause =
@@ -99,6 +100,7 @@ impl Pusher {
             self.next_at = now + Duration::from_millis(pause);
             self.begin(masters);
         }
+
         self.count_copies(now, masters);
     }
 
@@ -122,6 +124,7 @@ impl Pusher {
             let list = current(master).and_then(|commit| read(commit).ok()).unwrap_or_default();
             self.found.extend(self.told.judge(&name, &list));
         }
+
         if self.told.acknowledged.is_empty() || self.told.refused.is_empty() {
             self.found.insert(Violation::Empty("no push won, or none lost".into()));
         }
@@ -131,6 +134,7 @@ impl Pusher {
         let Some(master) = masters.choose(&mut self.rng) else { return };
         let Some((requests, _)) = master.open.borrow().clone() else { return };
         self.begun += 1;
+
         let ticket = requests.ask(Ask::Append { number: self.begun });
         self.open.push(Push {
             number: self.begun,
@@ -151,6 +155,7 @@ impl Pusher {
             }
             Some(_) => _ = self.told.refused.insert(push.number),
         }
+
         let op = Op::Push { number: push.number, failure: failure.map(|failure| failure.message) };
         self.history.note(push.master.host.name(), op, 0, now);
     }
@@ -161,10 +166,12 @@ impl Pusher {
         for master in masters.iter().filter(|master| master.lost_files.take()) {
             self.emptied.insert(master.host, now);
         }
+
         for master in masters {
             let Some(commit) = current(master).filter(|commit| self.seen.insert(*commit)) else {
                 continue;
             };
+
             let needed = majority(
                 consensus(master)
                     .map_or(0, |consensus| consensus.group().leader_state().voters.len()),
@@ -176,6 +183,7 @@ impl Pusher {
                 .iter()
                 .filter(|other| held(other).contains(&commit) || was_emptied(other))
                 .count();
+
             if copies < needed {
                 let cause = format!(
                     "{} is current on {} with {copies} of {needed} copies",

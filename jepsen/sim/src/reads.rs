@@ -27,6 +27,7 @@ pub fn read_all(
             history.note(name, Op::ReadJob { jid, job }, revision, at);
         }
     }
+
     let keys =
         state.keys().into_iter().map(|key| (key.minion.to_string(), word(&key.state))).collect();
     history.note(name, Op::ReadKeys { keys }, revision, at);
@@ -54,6 +55,7 @@ fn job_seen(state: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, Sto
         .progress(&summary.jid)?
         .into_iter()
         .map(|(_, minion, progress)| (minion.to_string(), word(&progress)));
+
     let mut returns = BTreeMap::new();
     let mut conflicts = 0;
     for held in state.returns(&summary.jid)? {
@@ -65,9 +67,11 @@ fn job_seen(state: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, Sto
             outcome.retcode,
             outcome.value
         );
+
         conflicts += state.conflicts_of(&summary.jid, held.ordinal)?;
         returns.insert(held.minion.to_string(), text);
     }
+
     Ok(Some(JobSeen {
         request: record.job.user.clone(),
         pure: catalog::find(&record.job.function)

@@ -220,6 +220,7 @@ async fn decide_key(
     let Some(key) = consensus.tables().key(&minion) else {
         return Err(ApiError::new(ApiErrorCode::NotFound, format!("{minion} has shown no key")));
     };
+
     let keys = vec![(minion, key.fingerprint())];
     let by = "operator".to_owned();
     let command =

@@ -64,6 +64,7 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         .environment(tree, &environment)
         .map(|record| record.current.version);
     let _writing = files.writing(tree).await;
+
     let commit =
         files.with(tree, move |repository| write(&**repository, tree, &number.to_string())).await;
     let commit = commit.map_err(|error| ApiError::new(ApiErrorCode::Busy, error.to_string()))?;
@@ -75,6 +76,7 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         commit: None,
         master: None,
     }];
+
     let advance = Advance {
         tree,
         environment,
@@ -84,6 +86,7 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         subject: number.to_string(),
         forced: false,
     };
+
     files.advance(None, advance, None).await
 }
 
@@ -99,6 +102,7 @@ pub fn judge_all(tables: &Tables) -> Result<Vec<Violation>, StoreError> {
         else {
             continue;
         };
+
         for held in tables
             .returns(&summary.jid)?
             .iter()
@@ -113,6 +117,7 @@ pub fn judge_all(tables: &Tables) -> Result<Vec<Violation>, StoreError> {
             found.extend(judge(&named, &held.outcome.value).err().map(wrong));
         }
     }
+
     found
         .extend((judged == 0).then(|| Violation::Empty("no run of states came to its end".into())));
     Ok(found)
@@ -128,6 +133,7 @@ pub fn judge(named: &Revisions, returned: &Value) -> Result<(), String> {
     if seen.len() != NUMBERS {
         return Err(format!("P11: the run is not whole: {returned}"));
     }
+
     for (tree, number) in seen {
         let tree: TreeKind = tree.parse().unwrap_or_default();
         if write(&MemoryRepository::default(), tree, number).ok().as_ref()
@@ -136,5 +142,6 @@ pub fn judge(named: &Revisions, returned: &Value) -> Result<(), String> {
             return Err(format!("P11: it used {tree} {number}, which its job does not name"));
         }
     }
+
     Ok(())
 }

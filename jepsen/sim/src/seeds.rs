@@ -38,13 +38,16 @@ pub fn keep(path: &Path, outcome: &Outcome) -> Result<bool> {
     let Some(what) = outcome.broken.first().filter(|_| outcome.options.planted.is_none()) else {
         return Ok(false);
     };
+
     let text = std::fs::read_to_string(path)?;
     if read(&text).contains(&outcome.options) {
         return Ok(false);
     }
+
     let Options { nemesis, seed, faults, planted: _ } = outcome.options;
     let what: String = what.replace(['\n', '#'], " ").chars().take(LETTERS_MAX).collect();
     let before = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
+
     // In one write at the end: several runs may find something at once.
     let line = format!("{before}{nemesis} {seed} {faults}  # {what}\n");
     OpenOptions::new().append(true).open(path)?.write_all(line.as_bytes())?;
@@ -83,6 +86,7 @@ mod tests {
             !keep(&path, &outcome(Options::new(Nemesis::Wide, 78), &[])).expect("read"),
             "nothing is broken"
         );
+
         let planted = Options { planted: Some(Planted::ReusedNodeId), ..found };
         assert!(!keep(&path, &outcome(planted, &["broken"])).expect("read"), "on purpose");
         let text = std::fs::read_to_string(&path).expect("read");

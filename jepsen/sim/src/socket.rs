@@ -77,6 +77,7 @@ impl Connections {
         if open.sockets.len() == open.sockets.capacity() {
             open.sockets.retain(|socket| socket.strong_count() > 0);
         }
+
         open.sockets.push(Arc::downgrade(&socket));
         socket
     }
@@ -128,6 +129,7 @@ pub(super) async fn connect(
             }
         }
     };
+
     match tokio::time::timeout(CONNECT_TIMEOUT, dial).await {
         Ok(Ok(stream)) => Ok(connections.add(stream)),
         Ok(Err(error)) if error.kind() == ErrorKind::NotFound => {
@@ -175,6 +177,7 @@ impl MessageWriter {
             Some(half) => Pin::new(half).poll_write(cx, segment),
             None => Poll::Ready(Err(taken_down())),
         });
+
         match written.await? {
             len if len == segment.len() => Ok(()),
             len => Err(Error::new(
@@ -199,6 +202,7 @@ impl LinkSender for MessageWriter {
                 format!("a message of {} bytes, the limit is {}", message.len(), self.bytes_max);
             return Err(TransportError::Protocol { peer: self.peer.clone(), cause });
         }
+
         let mut segment = BytesMut::with_capacity(HEADER_BYTES + message.len());
         segment.put_u32(cast::saturating::<u32>(message.len()));
         segment.put(message);
@@ -249,6 +253,7 @@ impl MessageReader {
         if self.buffer.len() < HEADER_BYTES + len {
             return Ok(None);
         }
+
         self.buffer.advance(HEADER_BYTES);
         Ok(Some(self.buffer.split_to(len).freeze()))
     }
@@ -261,6 +266,7 @@ impl LinkReceiver for MessageReader {
             if let Some(message) = self.take()? {
                 return Ok(message);
             }
+
             match self.fill().await {
                 Ok(0) => return Err(closed(&self.peer, "the other end closed it")),
                 Ok(_) => {}
@@ -286,6 +292,7 @@ where
 {
     let stop = CancellationToken::new();
     let guard = stop.clone().drop_guard();
+
     tokio::spawn(async move {
         loop {
             let accepted = tokio::select! {
@@ -293,6 +300,7 @@ where
                 () = stop.cancelled() => return,
                 accepted = listener.accept() => accepted,
             };
+
             let Ok((stream, from)) = accepted else { return };
             let served = serve(connections.add(stream), from.to_string());
             let stop = stop.clone();
@@ -305,5 +313,6 @@ where
             });
         }
     });
+
     guard
 }

@@ -30,6 +30,7 @@ impl Thief {
         if !steps.is_multiple_of(STEAL_EVERY) || masters.is_empty() {
             return None;
         }
+
         let place = usize::try_from(steps / STEAL_EVERY).unwrap_or(0) % masters.len();
         let master = masters.get(place)?;
         let (key, custody) = {
@@ -37,6 +38,7 @@ impl Thief {
             let (_, consensus) = open.as_ref()?;
             (consensus.tables().ca()?.public_key, consensus.tables().ca_custody().ok()??)
         };
+
         let Custody { holders, sharing, .. } = custody;
         let under_way = sharing.map(|sharing| (sharing.number, sharing.threshold));
         let disk = Keyring::load_shares(&master.disk, &master.config.data_dir).ok()?;
@@ -48,15 +50,18 @@ impl Thief {
             else {
                 continue;
             };
+
             let id = master.id.get();
             let held = self.stolen.entry(number).or_default();
             if held.contains_key(&id) || held.len() + 1 >= usize::from(threshold) {
                 continue;
             }
+
             held.insert(id, share.clone());
             let others: Vec<(MasterId, Share)> =
                 self.stolen.values().flatten().map(|(id, share)| (*id, share.clone())).collect();
             let pairs = others.iter().filter(|(other, _)| *other != id);
+
             let pairs = pairs.map(|other| vec![(id, share.clone()), other.clone()]);
             let of_one_sharing: Vec<_> =
                 self.stolen[&number].iter().map(|(id, share)| (*id, share.clone())).collect();
@@ -68,6 +73,7 @@ impl Thief {
                 }
             }
         }
+
         None
     }
 }

@@ -82,6 +82,7 @@ impl Watch {
     pub fn look_at_starts(&mut self, history: &History, masters: &[Rc<Master>], calm: bool) {
         let lines = history.since(self.lines);
         self.lines += lines.len();
+
         for line in lines.into_iter().filter(|_| calm) {
             let Op::Start { jid } = line.op else { continue };
             let Ok(id) = jid.parse::<JobId>() else { continue };
@@ -91,6 +92,7 @@ impl Watch {
                     consensus.tables().job(&id).is_ok_and(|job| job.is_some())
                 })
             });
+
             if !applied {
                 self.found.insert(Violation::StartedEarly { minion: line.process, jid });
             }
@@ -118,6 +120,7 @@ impl Watch {
         let host = master.host;
         let name = master.host.name();
         self.look_at_leader(consensus, &name);
+
         // A master that leads was elected since its start, so it has heard a majority. Do not ask
         // for its last contact: that is an instant of the simulated clock, and out here the real
         // one runs, which would make the run depend on the machine's speed.
@@ -128,11 +131,13 @@ impl Watch {
         if self.contact.get(&host) != Some(&master.boots.get()) {
             self.look_at_sessions(master);
         }
+
         self.look_at_level(master, consensus);
         let (index, hash) = consensus.tables().chained();
         let Some(hash) = hash.filter(|_| self.seen.insert(host, index) != Some(index)) else {
             return;
         };
+
         match self.hashes.get(&index) {
             Some((known, by)) if *known != hash => {
                 let masters = BTreeSet::from([by.clone(), name.clone()]);
@@ -141,17 +146,21 @@ impl Watch {
             Some(_) => {}
             None => drop(self.hashes.insert(index, (hash, name.clone()))),
         }
+
         if self.hashes.len() > HASHES_MAX {
             self.hashes.pop_first();
         }
+
         for (minion, mined) in &self.mined {
             if consensus.revision() < mined.at {
                 continue;
             }
+
             let holds = held(consensus, *minion).unwrap_or(0);
             if holds >= mined.value {
                 continue;
             }
+
             let minion = minion.name();
             let master = name.clone();
             let committed = mined.value;
@@ -180,6 +189,7 @@ impl Watch {
         if roster.counts().accepted == 0 {
             return;
         }
+
         let minion =
             roster.list().first().map_or(String::new(), |session| session.minion.to_string());
         let cause = "that has heard no majority since its start".to_owned();
@@ -192,11 +202,13 @@ impl Watch {
     fn look_at_leader(&mut self, consensus: &Consensus, name: &str) {
         let group = consensus.group();
         let applied = consensus.tables().applied_index();
+
         // Most of them do not lead, and say so for less.
         if !group.leading().is_self {
             self.newest_applied = self.newest_applied.max(applied);
             return;
         }
+
         let leader = group.leader_state();
         if leader.term > self.newest_led && leader.term >= self.newest_term {
             self.newest_led = leader.term;
@@ -208,6 +220,7 @@ impl Watch {
                 self.found.insert(Violation::Incomplete { master, term, last, applied });
             }
         }
+
         self.newest_term = self.newest_term.max(leader.term);
         self.newest_applied = self.newest_applied.max(applied);
     }

@@ -47,6 +47,7 @@ pub async fn work(mut clients: Vec<Client>, minions: usize, over: CancellationTo
         } else {
             ("test.ping", vec![])
         };
+
         let job = jobs::job(TargetKind::Glob, "minion-*", function, &arguments);
         match timed(persist(&mut clients[at], &job, &mut jobs.refused)).await {
             (Ok(view), took_ms) if is_complete(&view, minions) => {
@@ -60,11 +61,13 @@ pub async fn work(mut clients: Vec<Client>, minions: usize, over: CancellationTo
             )),
             (Err(error), _) => jobs.fault(error.to_string()),
         }
+
         tokio::select! {
             () = tokio::time::sleep(JOB_PAUSE) => {}
             () = over.cancelled() => {}
         }
     }
+
     jobs
 }
 

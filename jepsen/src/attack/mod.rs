@@ -69,6 +69,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         "an operator of one minion attacks another one: give --minions 2 or more"
     );
     saltern_pubsub::zmq::raise_descriptor_limit()?;
+
     // Left to choose, masters on a busy machine restart with a slower timing, which would count as
     // sessions that did not stand.
     let master_extra = "profile: geo\n".into();
@@ -80,6 +81,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         master_data_bytes_max,
         ..Wish::default()
     };
+
     let mut world = World::of(wish).await?;
     let ca = world.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
     let testbed = Arc::new(Testbed::new(&world.cluster.fleet, ca));
@@ -93,8 +95,10 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
 
     let clients = (0..3).map(|number| world.cluster.client(number)).collect();
     let working = tokio::spawn(fleet::work(clients, options.minions, testbed.over.clone()));
+
     // The first jobs warm every path up; what they take is no growth.
     tokio::time::sleep(Duration::from_secs(2)).await;
+
     let before = fleet::sessions(&world).await?;
     anyhow::ensure!(
         before.len() == options.minions,
@@ -102,12 +106,14 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         before.len(),
         options.minions
     );
+
     let memory_before = fleet::memory(&world);
     let mut memory: Vec<_> =
         memory_before.iter().map(|kib| Memory { before: *kib, most: *kib, after: 0 }).collect();
 
     let mut attackers = JoinSet::new();
     spawn(&mut attackers, &testbed, &rogues, &speaker, options.seed);
+
     let attack = async {
         loop {
             tokio::time::sleep(MEMORY_PAUSE).await;
@@ -116,18 +122,21 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
             }
         }
     };
+
     // It goes on until the time is over.
     let _ = tokio::time::timeout(options.time, attack).await;
     testbed.over.cancel();
     while let Some(attacker) = attackers.join_next().await {
         attacker.context("an attacker")?;
     }
+
     let jobs = working.await.context("the fleet's jobs")?;
     let after = fleet::sessions(&world).await?;
     for (memory, now) in memory.iter_mut().zip(fleet::memory(&world)) {
         memory.after = now;
         memory.most = memory.most.max(now);
     }
+
     let strangers = STRANGERS.iter().map(|(_, name)| *name);
     let kinds = strangers
         .chain(ROGUES.iter().map(|(_, name)| *name))
@@ -148,6 +157,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
 pub async fn enrolled(world: &mut World, testbed: &Testbed, seed: u64) -> anyhow::Result<Rogues> {
     let rogues = Rogues::new(testbed, &mut Dice::new(seed, 0))?;
     rogues.enrol(testbed).await?;
+
     world
         .cluster
         .wait(0, "the rogues' keys", "/v1/keys", |keys: &Vec<KeyView>| {
@@ -171,6 +181,7 @@ fn spawn(
         number += 1;
         Dice::new(seed, number)
     };
+
     for (stranger, name) in STRANGERS {
         let quick = matches!(stranger, Stranger::Flood | Stranger::Resets);
         for _ in 0..if quick { 1 } else { WORKERS } {
@@ -183,6 +194,7 @@ fn spawn(
             });
         }
     }
+
     for (rogue, name) in ROGUES {
         // The accepted ones take turns anyway.
         let workers = if matches!(rogue, Rogue::UnknownKey | Rogue::RubbishAfter | Rogue::Replay) {
@@ -190,6 +202,7 @@ fn spawn(
         } else {
             1
         };
+
         for _ in 0..workers {
             let testbed = Arc::clone(testbed);
             let rogues = Arc::clone(rogues);
@@ -201,6 +214,7 @@ fn spawn(
             });
         }
     }
+
     for (operator, name) in OPERATORS {
         for _ in 0..WORKERS {
             let testbed = Arc::clone(testbed);

@@ -111,6 +111,7 @@ impl Speaker {
                 patience = STREAM_PAUSE;
             }
         }
+
         let answer = String::from_utf8_lossy(&answer).into_owned();
         let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
         Ok((
@@ -172,6 +173,7 @@ impl Speaker {
             let _ = stream.write_all(&[0, 0, 0, 4, 1, 2, 3, 4]).await;
             return Ok(ended(&mut stream).await);
         }
+
         let mut stream = self.call(target.api, dice).await?;
         match operator {
             Operator::HugeHead => {
@@ -206,6 +208,7 @@ impl Speaker {
             }
             Operator::Rubbish | Operator::Plain | Operator::SlowTls | Operator::Silent | Operator::NoCertificate => {}
         }
+
         Ok(ended(&mut stream).await)
     }
 }

@@ -38,6 +38,7 @@ impl Report {
         if self.jobs.asked == 0 || self.jobs.completed < self.jobs.asked {
             faults.push(format!("{} of {} jobs completed", self.jobs.completed, self.jobs.asked));
         }
+
         for (number, memory) in self.memory.iter().enumerate() {
             let growth = memory.most.saturating_sub(memory.before);
             if growth > GROWTH_KIB_MAX {
@@ -47,6 +48,7 @@ impl Report {
                 ));
             }
         }
+
         let (before, after) = &self.sessions;
         for (minion, session) in before {
             match after.get(minion) {
@@ -56,6 +58,7 @@ impl Report {
                 }
             }
         }
+
         for kind in &self.kinds {
             let strikes = self.strikes.get(kind).copied().unwrap_or_default();
             if strikes.done + strikes.cut == 0 {
@@ -65,6 +68,7 @@ impl Report {
                 faults.push(format!("{kind}: {} were not ended in time", strikes.kept));
             }
         }
+
         faults
     }
 }
@@ -77,6 +81,7 @@ impl fmt::Display for Report {
             self.rights.count,
             self.rights.breaches.len()
         )?;
+
         writeln!(f, "{} s of attacks", self.seconds)?;
         writeln!(
             f,
@@ -87,6 +92,7 @@ impl fmt::Display for Report {
             let Strikes { done, cut, kept, unreached } = strikes;
             writeln!(f, "  {kind:<34} {done:>8} {cut:>8} {kept:>6} {unreached:>10}")?;
         }
+
         for (number, memory) in self.memory.iter().enumerate() {
             let Memory { before, most, after } = memory;
             let growth = most.saturating_sub(*before);
@@ -96,6 +102,7 @@ impl fmt::Display for Report {
                 number + 1
             )?;
         }
+
         let Jobs { asked, completed, refused, slowest_ms, .. } = &self.jobs;
         writeln!(
             f,
@@ -105,6 +112,7 @@ impl fmt::Display for Report {
         for fault in &self.jobs.faults {
             writeln!(f, "  {fault}")?;
         }
+
         let (before, after) = &self.sessions;
         let kept =
             before.iter().filter(|(minion, session)| after.get(*minion) == Some(session)).count();
@@ -147,6 +155,7 @@ mod tests {
             let faults = report.faults();
             assert!(faults.len() == 1 && faults[0].contains(says), "{says}: {faults:?}");
         };
+
         check(
             &|report| report.rights.breaches.push("stranger: GET /metrics".into()),
             "GET /metrics",

@@ -138,6 +138,7 @@ pub async fn attack(
         ensure!(view.returns.values().any(|view| view.success), "{view:?}");
         Ok(view.summary.jid)
     };
+
     plant("grains.setval", &["vault", SECRET]).await?;
     plant(MINE_SEND, &["test.echo", SECRET, &format!("allow_tgt={VICTIM}")]).await?;
     let jid = plant("test.echo", &[SECRET]).await?;
@@ -175,6 +176,7 @@ impl Attack<'_> {
         let query = format!(
             "minion={VICTIM}&target=*&kind=glob&function=test.echo&operation=kill&from=1.0"
         );
+
         let form = format!("form_key={}&{query}&request={}", small.form_key, "7".repeat(32));
         let submit = serde_json::to_string(&job(TargetKind::Glob, VICTIM, "test.ping", &[]))?;
         let mut telling = 0;
@@ -193,6 +195,7 @@ impl Attack<'_> {
                 if !handlers.contains(&format!("{}(", method.to_lowercase())) {
                     continue;
                 }
+
                 let line = format!("{method} {path}?{query}");
                 let tells = |answer: &str| answer.contains(SECRET);
                 let (status, answer) = self.ask(&Login::default(), &line, body).await?;
@@ -205,6 +208,7 @@ impl Attack<'_> {
                 if OPEN.contains(&route) || route == "/ui/logout" {
                     continue;
                 }
+
                 let (status, answer) = self.ask(small, &line, body).await?;
                 let may = method == "GET" && !ADMINS_READ.contains(&route);
                 let names = status == 200 && answer.contains(VICTIM) && !line.contains(VICTIM);
@@ -216,6 +220,7 @@ impl Attack<'_> {
                     usize::from(method == "GET" && tells(&self.ask(viewer, &line, body).await?.1));
             }
         }
+
         ensure!(
             telling >= 10,
             "only {telling} requests show the secret to a viewer of all minions: \
@@ -233,6 +238,7 @@ impl Attack<'_> {
             let granted = GRANTED.contains(&function);
             jobs.push((job(TargetKind::Glob, VICTIM, function, &[]), false));
             jobs.push((own(function, &[]), granted));
+
             for words in [
                 &[function][..],
                 &[&format!("name={function}")],
@@ -241,6 +247,7 @@ impl Attack<'_> {
                 jobs.push((own(MINE_SEND, words), granted));
             }
         }
+
         // A right guess at another minion's grain, or at an id, has to look like a wrong one.
         for (guess, granted) in
             [("G@vault:h*", true), ("G@vault:x*", true), ("L@minion-2", false), ("L@none", false)]
@@ -250,6 +257,7 @@ impl Attack<'_> {
                 granted,
             ));
         }
+
         for (job, granted) in jobs {
             let body = serde_json::to_string(&job)?;
             let (status, answer) = self.ask(small, "POST /v1/jobs", &body).await?;
@@ -257,6 +265,7 @@ impl Attack<'_> {
                 if granted { status == 200 && !answer.contains(VICTIM) } else { status == 403 };
             self.expect(held, format!("operator: {body}: {status}"));
         }
+
         Ok(())
     }
 
@@ -270,6 +279,7 @@ impl Attack<'_> {
             value: Value::Null,
             duration_ms: 0,
         };
+
         let stamp = MineStamp { incarnation: 1, counter: 1 };
         let calls = [
             (
@@ -299,6 +309,7 @@ impl Attack<'_> {
                 Some(Answer::Mine(Vec::new())),
             ),
         ];
+
         let answers = rogues
             .call(self.testbed.targets[0], calls.iter().map(|(_, call, _)| call.clone()).collect())
             .await?;
@@ -308,6 +319,7 @@ impl Attack<'_> {
             });
             self.expect(held, format!("minion: {what}: {answer:?}"));
         }
+
         Ok(())
     }
 }

@@ -116,6 +116,7 @@ impl Rogues {
     ) -> anyhow::Result<(Session, KeyStatus)> {
         let link = self.dial(target).await?;
         let mut session = Session::open(link, rogue, &SystemEntropy, PATIENCE).await?;
+
         let attach = Attach {
             version: "0".into(),
             incarnation: 1,
@@ -126,6 +127,7 @@ impl Rogues {
             level: LEVEL,
             agent: Default::default(),
         };
+
         session.sender.send(&ToMaster::Attach(attach)).await?;
         let standing = tokio::time::timeout(PATIENCE, async {
             loop {
@@ -134,6 +136,7 @@ impl Rogues {
                 }
             }
         });
+
         let standing = standing.await??;
         Ok((session, standing))
     }
@@ -152,6 +155,7 @@ impl Rogues {
                 }
             }
         });
+
         let grant = grant.await??;
         Ok((session, grant))
     }
@@ -188,6 +192,7 @@ impl Rogues {
                 }
             });
         }
+
         Ok(answers)
     }
 
@@ -198,6 +203,7 @@ impl Rogues {
             struck = self.strike(rogue, testbed, target, dice) => struck,
             () = testbed.over.cancelled() => return Outcome::Over,
         };
+
         match struck {
             Ok(outcome) => outcome,
             Err(error) => {
@@ -303,6 +309,7 @@ impl Rogues {
         let Some(recording) = recording else {
             return self.rubbish_after(testbed, target, dice).await;
         };
+
         let mut link = self.dial(target).await?;
         for message in recording {
             if link.sender.send(message.into()).await.is_err() {

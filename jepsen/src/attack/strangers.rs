@@ -26,6 +26,7 @@ pub fn hello(socket: &str, identity: &[u8]) -> Vec<u8> {
         body.extend_from_slice(&cast::saturating::<u32>(value.len()).to_be_bytes());
         body.extend_from_slice(value);
     }
+
     let mut bytes = greeting();
     bytes.extend_from_slice(&[4, cast::saturating::<u8>(body.len())]);
     bytes.append(&mut body);
@@ -208,6 +209,7 @@ pub async fn deaf(
     if !testbed.pause(hold).await {
         return Outcome::Over;
     }
+
     // It has been cut by now, or what waits for it is bounded; either shows in the master's memory.
     until_cut(testbed, stream).await
 }

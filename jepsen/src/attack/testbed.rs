@@ -81,6 +81,7 @@ impl Testbed {
             let api = at(ports.api);
             Target { fanout, session, mesh, api }
         });
+
         Self {
             targets: targets.collect(),
             ca,
@@ -211,6 +212,7 @@ pub async fn trickle(
         }
         Outcome::Kept
     };
+
     tokio::select! {
         outcome = drops => outcome,
         () = testbed.over.cancelled() => Outcome::Over,

@@ -87,6 +87,7 @@ impl Loot {
             certificate: certificate.clone(),
             ca: *ca,
         };
+
         let served =
             ServedSession::accept(link, &credentials, &SystemEntropy, HANDSHAKE_WITHIN).await;
         let Ok(ServedSession { minion, mut sender, mut receiver, .. }) = served else { return };
@@ -96,18 +97,21 @@ impl Loot {
             *count += 1;
             *count
         };
+
         let standing = KeyStatus::Accepted { ordinal: Ordinal(1) };
         let mut words = vec![
             ToMinion::MasterList(self.credentials.master_list.clone()),
             ToMinion::KeyStatus(standing),
             ToMinion::Offer(Offer { job: self.job(), remaining_ms: 600_000 }),
         ];
+
         loop {
             for word in words.drain(..) {
                 if sender.send(&word).await.is_err() {
                     return;
                 }
             }
+
             match receiver.recv().await {
                 Ok(ToMaster::Ping { sequence, .. }) => {
                     words.push(ToMinion::Pong { sequence, quorum: true })
@@ -143,6 +147,7 @@ impl Loot {
             revisions: None,
             unmatched: Vec::new(),
         };
+
         Signed::new(&job, &self.credentials.identity)
     }
 
@@ -156,6 +161,7 @@ impl Loot {
             nonces: NonceTree::new(&[nonce]).root(),
             age_seconds_max: u64::MAX,
         };
+
         let signature = Share::from_bytes(&share).ok()?.sign_alone(&Signed::message(&newest));
         let newest = Signed::with(&newest, signature);
         Some(ToMinion::Newest(FreshnessProof { newest, leaf: 0, beside: Vec::new() }))

@@ -31,6 +31,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             rounds.entry(*round).or_default().push(operation);
         }
     }
+
     for (round, operations) in rounds {
         check_last(round, &operations, found);
         check_reads(round, &operations, found);
@@ -46,6 +47,7 @@ fn check_last(round: u64, operations: &[&Operation], found: &mut BTreeSet<Violat
             held.insert(&operation.process, lists);
         }
     }
+
     for operation in operations {
         let Op::Append { element, lists, .. } = &operation.op else { continue };
         for (master, all) in &held {
@@ -53,6 +55,7 @@ fn check_last(round: u64, operations: &[&Operation], found: &mut BTreeSet<Violat
                 .iter()
                 .filter(|(_, elements)| elements.contains(element))
                 .map(|(list, _)| list.clone());
+
             let shown: BTreeSet<String> = shown.collect();
             let at = || format!("{master}, at the end");
             if operation.ok && shown != *lists {
@@ -76,6 +79,7 @@ fn check_last(round: u64, operations: &[&Operation], found: &mut BTreeSet<Violat
             }
         }
     }
+
     super::agree(&format!("the lists of round {round}"), &held, found);
 }
 
@@ -107,6 +111,7 @@ fn check_order(round: u64, operations: &[&Operation], found: &mut BTreeSet<Viola
     if !(reads && appends) {
         return;
     }
+
     let options =
         Opts { models: vec!["strict-serializable".into()], timeout: SEARCH_MAX, ..Opts::default() };
     let report = adya::check(&history_of(operations), Workload::ListAppend, &options);
@@ -116,6 +121,7 @@ fn check_order(round: u64, operations: &[&Operation], found: &mut BTreeSet<Viola
         if !report.anomaly_types.contains(kind) || kind == "empty-transaction-graph" {
             continue;
         }
+
         for anomaly in anomalies.iter().take(TOLD_MAX) {
             let cause = anomaly.explanation.clone();
             let violation = match report.valid {
@@ -145,6 +151,7 @@ fn history_of(operations: &[&Operation]) -> History {
         // An operation with an unknown outcome may take effect until the end.
         moments.push((operation.ended().unwrap_or(u64::MAX).max(operation.begun_ns), true, number));
     }
+
     moments.sort_unstable();
     let mut interner = Interner::default();
     let mut ops = Vec::with_capacity(moments.len());
@@ -156,6 +163,7 @@ fn history_of(operations: &[&Operation]) -> History {
             (true, false, true) => OpType::Info,
             (true, false, false) => OpType::Fail,
         };
+
         // Every operation is a process of its own: the order of a client's operations is that of
         // real time anyway.
         let process = i64::try_from(number).ok();
@@ -168,6 +176,7 @@ fn history_of(operations: &[&Operation]) -> History {
             time: i64::try_from(at).ok(),
         });
     }
+
     History::from_ops(ops, interner)
 }
 

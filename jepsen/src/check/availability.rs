@@ -59,12 +59,15 @@ impl Availability {
         for (kind, gaps) in &other.write_gaps_ms {
             self.write_gaps_ms.entry(kind.clone()).or_default().extend(gaps);
         }
+
         for (kind, gaps) in &other.minion_gaps_ms {
             self.minion_gaps_ms.entry(kind.clone()).or_default().extend(gaps);
         }
+
         for (kind, left) in &other.minions_left {
             *self.minions_left.entry(kind.clone()).or_default() += left;
         }
+
         self.failover_gaps_ms.extend(&other.failover_gaps_ms);
         self.leader_killed_write_gaps_ms.extend(&other.leader_killed_write_gaps_ms);
         self.master_killed_minion_gaps_ms.extend(&other.master_killed_minion_gaps_ms);
@@ -104,6 +107,7 @@ pub fn measure(operations: &[Operation]) -> Availability {
         .filter_map(Operation::ended)
         .collect();
     acknowledged.sort_unstable();
+
     let mut measured = Availability::default();
     for (place, strike) in strikes.iter().enumerate() {
         let next = strikes.get(place + 1).map_or(u64::MAX, |next| next.at_ns);
@@ -114,6 +118,7 @@ pub fn measure(operations: &[Operation]) -> Availability {
             measured.leader_killed_write_gaps_ms.push(gap);
         }
     }
+
     measure_leaders(operations, &strikes, &acknowledged, &mut measured);
     measure_minions(operations, &strikes, &mut measured);
     measure_whole_cluster(operations, &strikes, &acknowledged, &mut measured);
@@ -131,6 +136,7 @@ fn strikes_of(operations: &[Operation]) -> Vec<Strike<'_>> {
             strikes.push(Strike { kind: kind(strike), at_ns: operation.begun_ns, victims });
         }
     }
+
     strikes.sort_by_key(|strike| strike.at_ns);
     strikes
 }
@@ -161,6 +167,7 @@ fn measure_leaders(
             seen.push((operation.begun_ns, *term, master));
         }
     }
+
     seen.sort_unstable();
     for pair in seen.windows(2) {
         let (_, before_term, before) = pair[0];
@@ -168,11 +175,13 @@ fn measure_leaders(
         if before == leader || before_term >= term {
             continue;
         }
+
         measured.leaders += 1;
         let since = at.saturating_sub(nanos(WINDOW));
         let struck = |strike: &Strike<'_>| {
             (since..=at).contains(&strike.at_ns) && strike.victims.contains(before)
         };
+
         let Some(place) = strikes.iter().rposition(struck) else { continue };
         let next = strikes.get(place + 1).map_or(u64::MAX, |next| next.at_ns);
         let until = at.saturating_add(nanos(NOTICED_WITHIN));
@@ -192,6 +201,7 @@ fn measure_minions(operations: &[Operation], strikes: &[Strike<'_>], measured: &
             changes.entry(minion).or_default().push((operation.begun_ns, master.as_deref()));
         }
     }
+
     for changes in changes.values_mut() {
         changes.sort_unstable();
         for (number, strike) in strikes.iter().enumerate() {
@@ -202,6 +212,7 @@ fn measure_minions(operations: &[Operation], strikes: &[Strike<'_>], measured: &
             if !at.is_some_and(|master| strike.victims.contains(master)) {
                 continue;
             }
+
             // A minion that leaves after the next fault leaves because of that one: a clock step
             // cuts no minion off. One whose first change is to another master had left before, or
             // moved without a gap.
@@ -237,6 +248,7 @@ fn measure_whole_cluster(
         let all = masters.iter().all(|master| strike.victims.contains(*master));
         !masters.is_empty() && all && strike.kind.ends_with(OF_ALL)
     };
+
     for strike in strikes.iter().filter(whole) {
         // A restart begins with the start of the process.
         let mut started: BTreeMap<&str, u64> = BTreeMap::new();
@@ -247,9 +259,11 @@ fn measure_whole_cluster(
                 started.entry(member).or_insert(operation.begun_ns);
             }
         }
+
         let Some(last) = started.values().max().filter(|_| started.len() == masters.len()) else {
             continue;
         };
+
         let first = acknowledged.get(acknowledged.partition_point(|at| at <= last));
         measured.whole_cluster_ms.extend(first.map(|first| (first - last) / 1_000_000));
     }

@@ -81,6 +81,7 @@ fn what_a_fault_stops_is_not_of_the_one_before() {
     let gaps =
         [("kill a follower".to_owned(), vec![10]), ("kill the leader".to_owned(), vec![700])];
     assert_eq!(measure(&history).write_gaps_ms, BTreeMap::from(gaps));
+
     // Where nothing was written between two faults, the gap is of both.
     history.retain(|operation| !(1_001..2_000).contains(&(operation.begun_ns / 1_000_000)));
     assert_eq!(measure(&history).write_gaps_ms["kill a follower"], [1_700]);
@@ -93,6 +94,7 @@ fn a_leader_that_is_killed_alone_is_told_from_everything_that_ends_it_as_well() 
     let works = |name: Option<&str>, at_ms| {
         at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
     };
+
     // Registers are written all the time but after each strike, until a master leads again.
     let led = [1..=1_000_u64, 1_500..=20_000, 28_000..=40_000, 44_000..=60_000];
     let mut history: Vec<Operation> =
@@ -103,6 +105,7 @@ fn a_leader_that_is_killed_alone_is_told_from_everything_that_ends_it_as_well() 
         leads("m3", 3, 28_000),
         leads("m2", 4, 44_000),
     ]);
+
     history.extend([works(Some("m1"), 5), works(None, 1_050), works(Some("m2"), 1_300)]);
     history.extend([
         works(None, 20_010),
@@ -110,6 +113,7 @@ fn a_leader_that_is_killed_alone_is_told_from_everything_that_ends_it_as_well() 
         works(None, 40_010),
         works(Some("m2"), 43_000),
     ]);
+
     history.push(strike("kill the leader: m1", &["m1"], 1_000));
     history.push(strike("power loss of all: m1", &masters, 20_000));
     history.push(strike("kill a minority: m3", &["m3", "m1"], 40_000));
@@ -135,6 +139,7 @@ fn the_first_write_after_every_master_was_started_is_measured() {
         }
         measure(&history).whole_cluster_ms
     };
+
     assert_eq!(
         lost("power loss of all: them"),
         [1_100],

@@ -83,6 +83,7 @@ where
                 moments.push((ended.unwrap_or(u64::MAX), true, number));
             }
         }
+
         moments.sort_unstable();
         let actions = moments.into_iter().map(|(_, end, number)| {
             let operation = operations[number].0.clone();
@@ -114,6 +115,7 @@ fn spans(rng: &mut ChaCha8Rng) -> Vec<Span> {
             let ended = effect + rng.random_range(1..8_u64);
             let writes = rng.random_bool(0.5);
             now = ended;
+
             // Clients have moments of their own, and so have begins, effects and ends.
             let at = |time: u64, what: u64| time * 1_000 + what * 100 + client;
             let unheard = writes && rng.random_bool(0.15);
@@ -125,6 +127,7 @@ fn spans(rng: &mut ChaCha8Rng) -> Vec<Span> {
             }
         }
     }
+
     spans
 }
 
@@ -146,6 +149,7 @@ fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
         } else {
             Action::Read(Vec::new())
         };
+
         calls.push(Call {
             action,
             begun_ns: span.begun,
@@ -154,8 +158,10 @@ fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
             upto: u64::MAX,
         });
     }
+
     let mut value = 0;
     let mut revision = 0;
+
     // The revision at the moment of each effect, and what was applied when each operation ended.
     let mut applied: Vec<(u64, u64)> = Vec::new();
     for number in by_effect(&spans) {
@@ -166,12 +172,14 @@ fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
         }
         applied.extend(spans[number].effect.map(|at| (at, revision)));
     }
+
     let at = |moment: u64| {
         applied.iter().rev().find(|(at, _)| *at <= moment).map_or(0, |(_, revision)| *revision)
     };
     for call in &mut calls {
         call.upto = call.ended_ns.map_or(u64::MAX, at);
     }
+
     let answers: Vec<(u64, u64)> =
         calls.iter().filter_map(|call| Some((call.ended_ns?, call.upto))).collect();
     for call in &mut calls {
@@ -179,6 +187,7 @@ fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
             answers.iter().filter(|(end, _)| *end < call.begun_ns).map(|(_, revision)| *revision);
         call.above = heard.max().unwrap_or_default();
     }
+
     calls
 }
 
@@ -226,10 +235,12 @@ fn registers_are_judged_as_an_independent_checker_judges_them() {
         if seed % 2 == 1 {
             spoil(&mut calls, &mut rng);
         }
+
         let with_revisions = our_verdict(&calls);
         for call in &mut calls {
             (call.above, call.upto) = (0, u64::MAX);
         }
+
         let operations: Vec<_> =
             calls.iter().map(|call| (call.action.clone(), call.begun_ns, call.ended_ns)).collect();
         let theirs = their_verdict::<Register>(&operations);
@@ -237,6 +248,7 @@ fn registers_are_judged_as_an_independent_checker_judges_them() {
         assert!(theirs || !with_revisions, "seed {seed}: revisions only ever rule out: {calls:?}");
         *(if theirs { &mut possible } else { &mut impossible }) += 1;
     }
+
     assert!(
         impossible > 300,
         "{impossible} of {HISTORIES} were impossible: too few to say anything"
@@ -254,6 +266,7 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
         let added = writes
             .iter()
             .map(|number| Added { begun_ns: spans[*number].begun, ended_ns: spans[*number].ended });
+
         let added: Vec<Added> = added.collect();
         let mut state = vec![false; added.len()];
         let mut reads = Vec::new();
@@ -270,6 +283,7 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
                 (None, None) => {}
             }
         }
+
         assert_eq!(sets::judge(&added, &reads), BTreeSet::new(), "seed {seed}: a correct history");
         if seed % 2 == 1
             && let Some(number) = (0..reads.len()).collect::<Vec<_>>().choose(&mut rng)
@@ -278,6 +292,7 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
             let element = rng.random_range(0..added.len());
             reads[*number].has[element] ^= true;
         }
+
         let adds = added
             .iter()
             .enumerate()
@@ -290,6 +305,7 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
         assert_eq!(flaws.is_empty(), theirs, "seed {seed}: {flaws:?} {added:?} {reads:?}");
         impossible += u64::from(!theirs);
     }
+
     assert!(
         impossible > 500,
         "{impossible} of {HISTORIES} were impossible: too few to say anything"
@@ -305,6 +321,7 @@ fn many(count: u64) -> Vec<Call<u64>> {
     for number in 0..count {
         let begun_ns = number * 10;
         let ended_ns = Some(number * 10 + 75);
+
         // An operation takes effect in the middle of its time, so they take effect in the order of
         // their numbers.
         let above = number.saturating_sub(8);
@@ -317,8 +334,10 @@ fn many(count: u64) -> Vec<Call<u64>> {
                 (call.ended_ns, call.upto, unheard) = (None, u64::MAX, unheard + 1);
             }
         }
+
         calls.push(call);
     }
+
     calls
 }
 

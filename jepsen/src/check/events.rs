@@ -21,6 +21,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             streams.push(Streamed { at, lagged: *lagged, jobs });
         }
     }
+
     let mut revisions: BTreeMap<&str, (u64, &str)> = BTreeMap::new();
     for stream in &streams {
         check_order(stream, found);
@@ -32,6 +33,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             }
         }
     }
+
     for stream in streams.iter().filter(|stream| !stream.lagged) {
         check_gaps(facts, stream, &revisions, found);
     }
@@ -48,6 +50,7 @@ fn check_order(stream: &Streamed<'_>, found: &mut BTreeSet<Violation>) {
         if !seen.insert(jid) {
             found.insert(violation(stream, jid, "it is told twice".into()));
         }
+
         if *revision < newest {
             found.insert(violation(
                 stream,
@@ -69,6 +72,7 @@ fn check_gaps(
     let (Some((first, _)), Some((last, _))) = (stream.jobs.first(), stream.jobs.last()) else {
         return;
     };
+
     let told: BTreeSet<&str> = stream.jobs.iter().map(|(_, jid)| jid.as_str()).collect();
     for (jid, (revision, at)) in revisions {
         if revision > first && revision < last && !told.contains(jid) {
@@ -78,6 +82,7 @@ fn check_gaps(
             found.insert(violation(stream, jid, cause));
         }
     }
+
     for operation in
         facts.operations.iter().filter(|operation| operation.ok && operation.revision > 0)
     {

@@ -46,6 +46,7 @@ impl<'a> Jobs<'a> {
             reach: Reach::of(facts),
             held: BTreeMap::new(),
         };
+
         for operation in facts.operations {
             if let Op::Submit { token, job, jid } = &operation.op {
                 jobs.asked.insert(token, Asked { operation, job, jid: jid.as_deref() });
@@ -53,6 +54,7 @@ impl<'a> Jobs<'a> {
                 jobs.held.entry(jid).or_default().insert(&operation.process, job.as_ref());
             }
         }
+
         jobs
     }
 
@@ -76,12 +78,14 @@ impl<'a> Jobs<'a> {
                 jids.entry(&seen.token).or_default().insert((*jid).to_owned());
             }
         }
+
         for (token, asked) in &self.asked {
             let mut all = jids.get(token).cloned().unwrap_or_default();
             all.extend(asked.jid.map(str::to_owned));
             if all.len() > 1 {
                 found.insert(Violation::SubmittedTwice { token: (*token).to_owned(), jids: all });
             }
+
             match (asked.jid, asked.operation.ended()) {
                 (Some(jid), _) => self.check_held(token, jid, found),
                 (None, Some(_)) => self.check_refused(token, jids.get(token), found),
@@ -116,6 +120,7 @@ impl<'a> Jobs<'a> {
         for jid in jids.into_iter().flatten() {
             ran(format!("the job {jid}"));
         }
+
         for (_, minion) in self.started.keys().filter(|(started, _)| *started == token) {
             ran((*minion).to_owned());
         }

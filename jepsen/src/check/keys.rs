@@ -55,12 +55,14 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                 ))),
             }
         }
+
         let judged = judge(&decisions, Stand::Open);
         if let Some(cause) = judged.unknown {
             found.insert(Violation::Unresolved(format!(
                 "the order of decisions on {minion}: {cause}"
             )));
         }
+
         for misfit in judged.misfits {
             // A write always fits: whatever was there, it sets the register.
             let Some((operation, state)) =
@@ -68,10 +70,12 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             else {
                 continue;
             };
+
             let cause = format!("{state}, which may be {:?} only", misfit.may_be);
             found.insert(violation(minion, operation, cause));
         }
     }
+
     check_agreement(facts, found);
 }
 
@@ -90,6 +94,7 @@ pub(super) fn decisions_of<'a>(
         if operation.is_unknown() {
             found.insert(Violation::Unresolved(format!("the decision to {decision} {minion}")));
         }
+
         let calls = decisions.entry(minion).or_default();
         if operation.is_unknown() || (operation.ok && *changed) {
             calls.push(facts.call(operation, Action::Write(Stand::of_decision(decision))));

@@ -98,6 +98,7 @@ pub fn judge<V: Clone + Ord>(calls: &[Call<V>], initial: V) -> Judged<V> {
         unheard: Vec::new(),
         configurations: BTreeSet::from([(0, initial)]),
     };
+
     let mut judged = Judged { misfits: Vec::new(), unknown: None };
     for (_, returns, call) in moments(calls) {
         let outcome = if returns { search.end(call) } else { search.begin(call).map(|()| None) };
@@ -110,6 +111,7 @@ pub fn judge<V: Clone + Ord>(calls: &[Call<V>], initial: V) -> Judged<V> {
             }
         }
     }
+
     judged
 }
 
@@ -125,6 +127,7 @@ fn moments<V>(calls: &[Call<V>]) -> Vec<(u64, bool, usize)> {
         moments.push((call.begun_ns, false, number));
         moments.extend(call.ended_ns.map(|end| (end.max(call.begun_ns), true, number)));
     }
+
     moments.sort_unstable();
     moments
 }
@@ -135,6 +138,7 @@ impl<V: Clone + Ord> Search<'_, V> {
         if bit == 0 {
             return Err(format!("{OPEN_MAX} operations were open at one time"));
         }
+
         self.free &= !bit;
         let open = match (&self.calls[call].action, self.calls[call].ended_ns) {
             (Action::Read(_), _) => &mut self.reads,
@@ -157,6 +161,7 @@ impl<V: Clone + Ord> Search<'_, V> {
         if next.is_empty() && is_write {
             next = self.carried_on(call, bit, false)?;
         }
+
         let open = if is_write { &mut self.writes } else { &mut self.reads };
         open.swap_remove(place);
         self.free |= bit;
@@ -164,6 +169,7 @@ impl<V: Clone + Ord> Search<'_, V> {
             // The next call is judged as if this one had not been.
             return Ok(Some(self.configurations.iter().map(|(_, value)| value.clone()).collect()));
         }
+
         self.configurations = self.without_the_worse(next);
         Ok(None)
     }
@@ -204,12 +210,14 @@ impl<V: Clone + Ord> Search<'_, V> {
             } else if seen.insert((done, value)) {
                 self.step(done, bounded, &useful, &mut left);
             }
+
             if seen.len() + next.len() > CONFIGURATIONS_MAX {
                 return Err(format!(
                     "more than {CONFIGURATIONS_MAX} orders are possible beside call {call}"
                 ));
             }
         }
+
         Ok(next)
     }
 
@@ -227,6 +235,7 @@ impl<V: Clone + Ord> Search<'_, V> {
     fn with_reads(&self, mut done: u128, value: &V) -> u128 {
         loop {
             let before = done;
+
             // Most have none: the bounds are taken when there is one.
             let mut earliest = None;
             for (bit, call) in &self.reads {
@@ -238,6 +247,7 @@ impl<V: Clone + Ord> Search<'_, V> {
                     done |= bit;
                 }
             }
+
             if done == before {
                 return done;
             }

@@ -120,6 +120,7 @@ fn information_that_runs_in_a_circle_is_found() {
         read(lists(&[("b", &[2])]), 2, 8),
         read(lists(&[("a", &[1]), ("b", &[2])]), 10, 11),
     ];
+
     let found = anomalies(&history);
     assert!(found.iter().any(|anomaly| anomaly.starts_with('G')), "{found:?}");
 }
@@ -136,6 +137,7 @@ fn an_append_that_is_lost_on_one_master_or_everywhere_is_found() {
         matches!(lost.as_slice(), [Violation::Lost { at, .. }] if at.contains("m2")),
         "{lost:?}"
     );
+
     let gone =
         [append(1, &["a"], 1, 2), append(2, &["a"], 3, 4), read(lists(&[("a", &[2])]), 5, 6)];
     assert!(!found(&gone).is_empty(), "an acknowledged element is in no read");
@@ -196,6 +198,7 @@ fn random(rng: &mut ChaCha8Rng) -> Vec<Operation> {
             now = ended;
         }
     }
+
     effects.sort_unstable();
     let mut state = Lists::new();
     let mut history = Vec::new();
@@ -213,6 +216,7 @@ fn random(rng: &mut ChaCha8Rng) -> Vec<Operation> {
             history.push(read(state.clone(), begun, ended));
         }
     }
+
     history.push(read(state, 100_000, 100_001));
     history
 }
@@ -224,6 +228,7 @@ fn spoil(history: &mut [Operation], rng: &mut ChaCha8Rng) {
         .collect();
     let Some(number) = reads.choose(rng) else { return };
     let Op::ReadLists { lists, .. } = &mut history[*number].op else { return };
+
     let names: Vec<String> = lists.keys().cloned().collect();
     let Some(list) = names.choose(rng) else { return };
     let Some(elements) = lists.get_mut(list) else { return };
@@ -249,6 +254,7 @@ fn their_verdict(history: &[Operation]) -> bool {
         moments.push((operation.begun_ns, false, number, action.clone()));
         moments.push((operation.ended().expect("heard of"), true, number, action));
     }
+
     moments.sort_by_key(|(at, end, ..)| (*at, *end));
     let action = |(_, end, number, action)| {
         (number, if end { Theirs::Response(action) } else { Theirs::Call(action) })
@@ -267,11 +273,13 @@ fn lists_are_judged_as_a_search_of_all_orders_judges_them() {
         if seed % 3 > 0 {
             spoil(&mut history, &mut rng);
         }
+
         let ours = found(&history);
         let theirs = their_verdict(&history);
         assert_eq!(ours.is_empty(), theirs, "seed {seed}: {ours:?} {history:#?}");
         impossible += u64::from(!theirs);
     }
+
     assert!(
         impossible > HISTORIES / 4,
         "{impossible} of {HISTORIES} were impossible: too few to say anything"

@@ -33,6 +33,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             }
         }
     }
+
     super::agree("the mine", &held, found);
     check_revisions(facts, found);
 }
@@ -48,6 +49,7 @@ fn check_revisions(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             reads.push((operation, minion, counter.unwrap_or_default()));
         }
     }
+
     reads.sort_by_key(|(read, _, value)| (read.revision, std::cmp::Reverse(*value)));
     let mut newest: BTreeMap<&str, u64> = BTreeMap::new();
     for (read, minion, value) in reads {

@@ -107,6 +107,7 @@ fn good() -> Vec<Operation> {
         stream("m1", &[(60, "j1"), (62, "j2"), (64, "j3")]),
         stream("m2", &[(62, "j2"), (64, "j3")]),
     ];
+
     for master in MASTERS {
         history.push(operation(
             master,
@@ -115,11 +116,13 @@ fn good() -> Vec<Operation> {
             100,
             100,
         ));
+
         let values = BTreeMap::from([("r".to_owned(), 2)]);
         history.push(operation(master, Op::FinalRegisters { values }, 0, 100, 100));
         let lists = BTreeMap::from([("a".to_owned(), vec![60, 62, 64])]);
         history.push(operation(master, Op::FinalLists { round: 9, lists }, 0, 100, 100));
     }
+
     history
 }
 
@@ -171,6 +174,7 @@ fn a_consistent_read_of_an_old_value_is_found() {
 fn a_write_with_an_unknown_outcome_may_show_or_not_but_not_both() {
     let mut unheard = set(3, 0, 60);
     (unheard.ok, unheard.ended_ns) = (false, NEVER);
+
     let finals = |value: u64| {
         let mut history = good();
         for operation in &mut history {
@@ -178,9 +182,11 @@ fn a_write_with_an_unknown_outcome_may_show_or_not_but_not_both() {
                 values.insert("r".into(), value);
             }
         }
+
         history.push(unheard.clone());
         history
     };
+
     assert_eq!(check(&finals(3)), []);
     assert_eq!(check(&finals(2)), []);
     let mut back = finals(2);
@@ -197,6 +203,7 @@ fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
         &added([read("other", ReadMode::Session, 22, 2, 21, 14)]),
         is_register("revision 21, and 22 was handed in"),
     );
+
     let late = 8 + FRESH_WITHIN.as_secs();
     assert_found(
         &added([read("local", ReadMode::Local, 0, 1, 15, late)]),
@@ -207,10 +214,12 @@ fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
         [],
         "it is not that old"
     );
+
     let mut told = read("local", ReadMode::Local, 0, 1, 15, late);
     if let Op::ReadRegisters { stale, .. } = &mut told.op {
         *stale = true;
     }
+
     assert_eq!(added([told]), [], "it says itself that it is old");
 }
 
@@ -224,6 +233,7 @@ fn a_relaxed_read_is_held_to_the_state_of_its_revision() {
         &added([read("local", ReadMode::Local, 0, 2, 15, 8)]),
         is_register("15, which it names, has 2"),
     );
+
     for mode in [ReadMode::Local, ReadMode::Session] {
         assert_found(
             &added([read("other", mode, 0, 7, 70, 70)]),
@@ -244,6 +254,7 @@ fn a_read_of_the_mine_is_held_to_the_state_of_its_revision() {
             73,
         )
     };
+
     assert_eq!(added([send.clone(), read("one", Some(1), 70), read("other", None, 69)]), []);
     let found = added([send, read("one", Some(1), 70), read("other", None, 70)]);
     assert_found(&found, |found| matches!(found, Violation::Mine { .. }));
@@ -294,10 +305,12 @@ fn an_enrolment_that_is_lost_is_found_with_its_shape() {
             }
         })
     };
+
     let is = |words: &'static str| move |found: &Violation| matches!(found, Violation::Lost { what, .. } if what.contains(words));
     assert_found(&lost("e1", "all"), is("a lost prefix, on 3 of 3"));
     assert_found(&lost("e2", "m2"), is("a lost middle, on 1 of 3"));
     assert_found(&lost("e3", "m2"), is("a lost end, on 1 of 3"));
+
     let read = operation("reads", Op::ReadKeys { keys: keys(&["x", "e2", "e3"]) }, 52, 38, 39);
     assert_found(&added([read]), is("the enrolment of e1, acknowledged before"));
     assert_eq!(
@@ -314,11 +327,14 @@ fn a_stream_with_a_gap_a_repetition_or_a_wrong_order_is_found() {
     assert_found(&with(&[(60, "j1"), (60, "j1")]), is("told twice"));
     assert_found(&with(&[(62, "j2"), (60, "j1")]), is("revision 60 is told after 62"));
     assert_found(&with(&[(60, "j1"), (63, "j2")]), is("told at revision 63, and at 62"));
+
     let mut told = stream("m3", &[(60, "j1"), (64, "j3")]);
     if let Op::Stream { lagged, .. } = &mut told.op {
         *lagged = true;
     }
+
     assert_eq!(added([told]), [], "it says itself that it left some out");
+
     // An acknowledged job that no stream told.
     let history: Vec<Operation> =
         good().into_iter().filter(|operation| !matches!(operation.op, Op::Stream { .. })).collect();
@@ -336,6 +352,7 @@ fn masters_that_end_with_different_registers_or_lists_are_found() {
         Op::FinalLists { lists, .. } if operation.process == "m3" => drop(lists.remove("a")),
         _ => {}
     });
+
     assert_found(
         &found,
         |found| matches!(found, Violation::Differs { what, .. } if what == "the registers"),

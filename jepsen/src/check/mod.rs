@@ -362,6 +362,7 @@ impl<'a> Facts<'a> {
                 }
             }
         }
+
         facts
     }
 

@@ -15,6 +15,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             found.insert(Violation::Lost { what: format!("a part of push {number}"), at });
         }
     }
+
     for operation in facts.operations {
         let Op::Push { number, commit: Some(commit) } = &operation.op else { continue };
         for master in facts.masters.iter().filter(|master| !served.contains(&(**master, *number))) {
@@ -41,6 +42,7 @@ mod tests {
                 ("m1", Op::FinalKeys { keys: BTreeMap::new() }),
                 (reader, Op::ReadRevision { number: 7, found: files.map(String::from).into() }),
             ];
+
             let history = history.map(|(process, op)| Operation {
                 process: process.into(),
                 op,
@@ -49,10 +51,12 @@ mod tests {
                 begun_ns: 1,
                 ended_ns: 2,
             });
+
             let mut found = BTreeSet::new();
             check(&Facts::of(&history), &mut found);
             found.iter().map(ToString::to_string).collect::<String>()
         };
+
         assert_eq!(judge("m1", ["7", "7"]), "");
         assert!(judge("m1", ["7", "6"]).contains("a part of push 7"));
         assert!(judge("pushes-1", ["7", "7"]).contains("push 7 (abc)"));

@@ -59,7 +59,9 @@ impl<'a> Reach<'a> {
                 });
             }
         }
+
         reach.strikes.sort_by_key(|strike| strike.begun_ns);
+
         // What stands at one moment stays in the order in which it was told.
         reach.works.values_mut().for_each(|changes| changes.sort_by_key(|(at, _)| *at));
         reach
@@ -118,6 +120,7 @@ mod tests {
         let mut history =
             vec![at("nemesis", Op::Phase { phase: "faults".into() }, 0, 0), works(Some("m1"), 1)];
         history.extend([at("jobs-1", submitted, 10, 11)].into_iter().chain(more));
+
         for master in MASTERS {
             history.push(at(master, Op::FinalKeys { keys: BTreeMap::new() }, 100, 100));
             let mut returns = BTreeMap::new();
@@ -127,6 +130,7 @@ mod tests {
             } else {
                 returns.insert("a".to_owned(), ("returned".to_owned(), "x".to_owned()));
             }
+
             let job = JobSeen {
                 token: "t".into(),
                 minions: minions.clone(),
@@ -136,6 +140,7 @@ mod tests {
             };
             history.push(at(master, Op::FinalJob { jid: "7".into(), job: Some(job) }, 100, 100));
         }
+
         history
     }
 
@@ -147,17 +152,20 @@ mod tests {
     #[test]
     fn a_job_may_expire_only_where_faults_kept_its_minion_away() {
         assert_eq!(check(&history(false, [strike(&["m2"], 12, 14)])), []);
+
         // A cluster that delivers nothing: each strike was over long before the job's time was.
         for victims in [&["m1"] as &[&str], &["m2"], &["a"], &MASTERS, &[]] {
             let found = check(&history(true, [strike(victims, 12, 14)]));
             assert!(is_expiry(&found), "{victims:?}: {found:?}");
         }
+
         for victims in [&["m1"] as &[&str], &["a"], &["m2", "m3"], &[]] {
             assert_eq!(
                 check(&history(true, [strike(victims, 12, 65)])),
                 [],
                 "{victims:?} was away all the time"
             );
+
             let in_a_row = (0..3).map(|number| strike(victims, 12 + 20 * number, 20 + 20 * number));
             assert_eq!(
                 check(&history(true, in_a_row)),
@@ -165,6 +173,7 @@ mod tests {
                 "{victims:?} was struck again and again"
             );
         }
+
         let found = check(&history(true, [strike(&["m2"], 12, 65)]));
         assert!(is_expiry(&found), "it worked through another master all the time: {found:?}");
     }

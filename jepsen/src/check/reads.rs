@@ -41,6 +41,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                 let at = super::place(read.operation);
                 found.insert(Violation::Register { register: (*register).to_owned(), at, cause });
             };
+
             let handed_in = shown.upto(read.at_least);
             if value < handed_in {
                 wrong(format!(
@@ -48,6 +49,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                     read.at_least
                 ));
             }
+
             let revision = read.operation.revision;
             let held = shown.upto(read.operation.revision);
             if value < held {
@@ -56,17 +58,20 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             if value > 0 && !writes.contains_key(&value) {
                 wrong("which no client wrote".into());
             }
+
             if let Some(missed) = acknowledged.missed(read).filter(|missed| value < *missed) {
                 let seconds = FRESH_WITHIN.as_secs();
                 wrong(format!(
                     "and {missed} was acknowledged {seconds} s before it; it is not called old"
                 ));
             }
+
             if let Some(early) = early(facts, writes, read, value) {
                 wrong(early);
             }
         }
     }
+
     check_sessions(&reads, found);
 }
 
@@ -157,6 +162,7 @@ fn early(facts: &Facts<'_>, writes: &Writes<'_>, read: &Read<'_>, value: u64) ->
     if read.operation.ended().is_some_and(|end| write.begun_ns > end) {
         return Some("whose write began later".into());
     }
+
     let above = facts.known.before(write.begun_ns);
     let revision = read.operation.revision;
     (revision > 0 && revision <= above)
@@ -173,6 +179,7 @@ fn check_sessions(reads: &[Read<'_>], found: &mut BTreeSet<Violation>) {
             let cause = format!("revision {revision}, and {} was handed in", read.at_least);
             found.insert(Violation::Register { register: "all".into(), at, cause });
         }
+
         for (register, value) in read.values {
             sessions
                 .entry((&read.operation.process, register))
@@ -180,6 +187,7 @@ fn check_sessions(reads: &[Read<'_>], found: &mut BTreeSet<Violation>) {
                 .push((read.operation, *value));
         }
     }
+
     for ((_, register), mut reads) in sessions {
         reads.sort_by_key(|(operation, _)| operation.begun_ns);
         for pair in reads.windows(2) {

@@ -19,6 +19,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                 .push(facts.call(operation, Action::Write(*value)));
         }
     }
+
     let mut held: BTreeMap<&str, &BTreeMap<String, u64>> = BTreeMap::new();
     let mut reads: Vec<(&Operation, &BTreeMap<String, u64>)> = Vec::new();
     for operation in facts.operations.iter().filter(|operation| operation.ok) {
@@ -37,9 +38,11 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             held.insert(&operation.process, values);
         }
     }
+
     for (register, calls) in registers {
         check_register(facts, register, calls, &reads, found);
     }
+
     super::agree("the registers", &held, found);
 }
 
@@ -67,16 +70,19 @@ fn check_register(
         let value = values.get(register).copied().unwrap_or_default();
         calls.push(facts.call(operation, Action::Read(vec![value])));
     }
+
     let judged = judge(&calls, first);
     if let Some(cause) = judged.unknown {
         found.insert(Violation::Unresolved(format!("the order of writes of {register}: {cause}")));
     }
+
     for misfit in judged.misfits {
         let Some((operation, values)) =
             misfit.call.checked_sub(writes).and_then(|read| reads.get(read))
         else {
             continue;
         };
+
         let cause = format!("{:?}, which may be {:?} only", values.get(register), misfit.may_be);
         found.insert(Violation::Register {
             register: register.to_owned(),

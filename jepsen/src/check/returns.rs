@@ -39,16 +39,19 @@ impl Jobs<'_> {
             });
             return;
         };
+
         self.check_states(jid, master, seen, asked, found);
         if !seen.done {
             wrong(found, jid, "all minions", master, "the job is open at the end");
         }
+
         for (minion, state) in &seen.missing {
             let times = self
                 .started
                 .get(&(seen.token.as_str(), minion.as_str()))
                 .copied()
                 .unwrap_or_default();
+
             match state.as_str() {
                 "expired" if times > 0 => {
                     wrong(
@@ -106,16 +109,19 @@ impl Jobs<'_> {
                 &format!("it is for {:?}, not as asked", seen.minions),
             );
         }
+
         let mut times: BTreeMap<&String, u32> =
             asked.job.minions.iter().map(|minion| (minion, 0)).collect();
         for minion in seen.returns.keys().chain(seen.missing.iter().map(|(minion, _)| minion)) {
             *times.entry(minion).or_insert(0) += 1;
         }
+
         for (minion, count) in times {
             if count != 1 || !asked.job.minions.contains(minion) {
                 wrong(found, jid, minion, at, &format!("it is in {count} states"));
             }
         }
+
         for (minion, (state, digest)) in &seen.returns {
             self.check_return(jid, at, minion, (state, digest), seen, asked, found);
         }
@@ -152,6 +158,7 @@ impl Jobs<'_> {
         for (operation, jid, seen, asked) in self.reads() {
             let (Some(seen), at) = (seen, super::place(operation)) else { continue };
             self.check_states(jid, &at, seen, asked, found);
+
             let last =
                 self.held.get(jid).and_then(|masters| masters.values().copied().flatten().next());
             for (minion, shown) in &seen.returns {

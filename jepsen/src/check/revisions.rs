@@ -47,6 +47,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     let mut ended = begun.clone();
     begun.sort_by_key(|operation| operation.begun_ns);
     ended.sort_by_key(|operation| operation.ended_ns);
+
     let mut ended = ended.into_iter().peekable();
     let mut newest: Option<&Operation> = None;
     for operation in begun {
@@ -55,6 +56,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
         {
             newest = newest.filter(|newest| newest.revision >= over.revision).or(Some(over));
         }
+
         if let Some(newest) = newest.filter(|newest| newest.revision > operation.revision) {
             found.insert(Violation::OutOfOrder { earlier: told(newest), later: told(operation) });
         }

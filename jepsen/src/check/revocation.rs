@@ -22,6 +22,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             asked.entry(minion).or_default().push((operation, *apart, *accepted));
         }
     }
+
     for (minion, asked) in asked {
         let mut calls: Vec<Call<Stand>> = decisions.get(minion).cloned().unwrap_or_default();
         let ever = calls.iter().any(|call| call.action == Action::Write(Stand::Accepted));
@@ -30,10 +31,12 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             let cause = "was let in, but its key was never accepted".to_owned();
             found.insert(violation(minion, operation, cause));
         }
+
         let fresh: Vec<_> = asked.into_iter().filter(|(_, apart, _)| !apart).collect();
         for (operation, _, accepted) in &fresh {
             let found =
                 if *accepted { vec![Stand::Accepted] } else { vec![Stand::Open, Stand::Rejected] };
+
             // The master tells no revision with it.
             calls.push(Call {
                 above: 0,
@@ -41,18 +44,21 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                 ..facts.call(operation, Action::Read(found))
             });
         }
+
         let judged = judge(&calls, Stand::Open);
         if let Some(cause) = judged.unknown {
             found.insert(Violation::Unresolved(format!(
                 "the order of authentications of {minion}: {cause}"
             )));
         }
+
         for misfit in judged.misfits {
             let Some((operation, _, accepted)) =
                 misfit.call.checked_sub(writes).and_then(|read| fresh.get(read))
             else {
                 continue;
             };
+
             let was = if *accepted { "was let in" } else { "was turned away" };
             found.insert(violation(
                 minion,

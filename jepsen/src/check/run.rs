@@ -19,6 +19,7 @@ const KIND_MIN: usize = 20;
 pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     check_phases(facts.operations, CARRIED_OUT_PERCENT_MIN, found);
     check_kinds(facts.operations, CARRIED_OUT_PERCENT_MIN, found);
+
     let mut strikes = 0;
     for operation in facts.operations {
         if let Op::Restart { member, cause: Some(cause) } = &operation.op {
@@ -32,9 +33,11 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             }
         }
     }
+
     if strikes == 0 {
         found.insert(Violation::Empty("nothing was struck".into()));
     }
+
     if facts.masters.len() < 2 {
         found.insert(Violation::Empty(format!(
             "{} masters were read at the end",
@@ -51,6 +54,7 @@ pub fn phases(operations: &[Operation]) -> Vec<(String, usize, usize)> {
             phases.push((operation.begun_ns, phase.clone(), 0, 0));
         }
     }
+
     for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
         if let Some((_, _, done, all)) =
             phases.iter_mut().rev().find(|(begun, ..)| *begun <= operation.begun_ns)
@@ -59,6 +63,7 @@ pub fn phases(operations: &[Operation]) -> Vec<(String, usize, usize)> {
             *all += 1;
         }
     }
+
     phases.into_iter().map(|(_, phase, done, all)| (phase, done, all)).collect()
 }
 
@@ -75,6 +80,7 @@ fn check_phases(operations: &[Operation], percent_min: usize, found: &mut BTreeS
     if phases.is_empty() {
         found.insert(Violation::Empty("there is no phase".into()));
     }
+
     for (phase, done, all) in phases {
         if done * 100 < all * percent_min || all == 0 {
             found.insert(Violation::Empty(format!(
@@ -92,6 +98,7 @@ fn check_kinds(operations: &[Operation], percent_min: usize, found: &mut BTreeSe
         let (done, all) = kinds.entry(operation.op.name()).or_default();
         (*done, *all) = (*done + usize::from(operation.ok), *all + 1);
     }
+
     for (kind, (done, all)) in kinds {
         if all >= KIND_MIN && done * 100 < all * percent_min {
             found.insert(Violation::Empty(format!(

@@ -83,6 +83,7 @@ pub fn judge(added: &[Added], reads: &[Found]) -> BTreeSet<(usize, Flaw)> {
                 flaws.insert((number, Flaw::Early(element)));
             }
         }
+
         let end = |element: &usize| added[*element].ended_ns.unwrap_or(u64::MAX);
         let lacking = (0..added.len()).filter(|element| !has(element)).min_by_key(end);
         let newest = (0..added.len()).filter(has).max_by_key(|element| added[*element].begun_ns);
@@ -92,6 +93,7 @@ pub fn judge(added: &[Added], reads: &[Found]) -> BTreeSet<(usize, Flaw)> {
             flaws.insert((number, Flaw::Skipped(lacking, newest)));
         }
     }
+
     check_chain(reads, &mut flaws);
     check_time(reads, &mut flaws);
     flaws
@@ -101,6 +103,7 @@ pub fn judge(added: &[Added], reads: &[Found]) -> BTreeSet<(usize, Flaw)> {
 fn check_chain(reads: &[Found], flaws: &mut BTreeSet<(usize, Flaw)>) {
     let mut by_size: Vec<usize> = (0..reads.len()).collect();
     by_size.sort_by_key(|read| reads[*read].has.iter().filter(|has| **has).count());
+
     for pair in by_size.windows(2) {
         let small = &reads[pair[0]];
         let large = &reads[pair[1]];
@@ -118,6 +121,7 @@ fn check_time(reads: &[Found], flaws: &mut BTreeSet<(usize, Flaw)>) {
     let mut ended: Vec<usize> = (0..reads.len()).collect();
     begun.sort_by_key(|read| reads[*read].begun_ns);
     ended.sort_by_key(|read| reads[*read].ended_ns);
+
     let mut ended = ended.into_iter().peekable();
     let mut shown: BTreeSet<usize> = BTreeSet::new();
     for number in begun {
@@ -126,6 +130,7 @@ fn check_time(reads: &[Found], flaws: &mut BTreeSet<(usize, Flaw)>) {
             let all = reads[over].has.iter().enumerate();
             shown.extend(all.filter(|(_, has)| **has).map(|(element, _)| element));
         }
+
         if let Some(gone) = shown.iter().find(|element| !read.has[**element]) {
             flaws.insert((number, Flaw::Gone(*gone)));
         }
@@ -137,6 +142,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     if members.is_empty() {
         return;
     }
+
     let added: Vec<Added> = members.iter().map(|(_, added)| *added).collect();
     let mut read: Vec<&Operation> = Vec::new();
     let mut reads: Vec<Found> = Vec::new();
@@ -154,14 +160,17 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             last.insert(&operation.process, (0..members.len()).filter(told).collect());
         }
     }
+
     let mut by_read: BTreeMap<(usize, &str), Vec<&str>> = BTreeMap::new();
     for (number, flaw) in judge(&added, &reads) {
         by_read.entry((number, flaw.words())).or_default().push(members[flaw.element()].0);
     }
+
     for ((number, words), names) in by_read {
         let what = format!("the enrolment of {}, {words} the read,", named(&names));
         found.insert(Violation::Lost { what, at: super::place(read[number]) });
     }
+
     check_last(&members, &last, found);
 }
 
@@ -185,6 +194,7 @@ fn members_of<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Added)> {
             added.ended_ns = added.ended_ns.into_iter().chain(ended_ns).min();
         }
     }
+
     let mut members: Vec<(&str, Added)> =
         enrolled.into_iter().filter(|(name, _)| !deleted.contains(name)).collect();
     members.sort_by_key(|(_, added)| added.ended_ns.unwrap_or(u64::MAX));
@@ -214,6 +224,7 @@ pub fn shape(missing: &[usize], all: usize) -> &'static str {
     let (Some(first), Some(end)) = (missing.first(), missing.last()) else {
         return "nothing is lost";
     };
+
     match (*first == 0, end + 1 == all, end - first + 1 == missing.len()) {
         (true, true, true) => "everything is lost",
         (true, _, true) => "a lost prefix",

@@ -25,6 +25,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             asked.insert(token, job);
         }
     }
+
     for ((token, minion), times) in starts_of(facts) {
         let wanted = asked.get(token).is_some_and(|job| job.minions.contains(minion));
         let token = token.to_owned();
@@ -36,6 +37,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                 times,
             });
         }
+
         if !wanted {
             found.insert(Violation::StartedUnasked { token, minion });
         }

@@ -56,6 +56,7 @@ fn good() -> Vec<Operation> {
         strike: "log.sync.after=abort@1 Running".into(),
         victims: BTreeSet::from(["master-2".to_owned()]),
     };
+
     let mut history = vec![
         operation("nemesis", Op::Phase { phase: "faults".into() }, 1, 1),
         submit("jobs-1-1", "10", 10),
@@ -72,12 +73,14 @@ fn good() -> Vec<Operation> {
         read_mine("session", false, 2, 46),
         read_mine("reads", true, 2, 47),
     ];
+
     for token in ["jobs-1-1", "jobs-1-2"] {
         for minion in ["minion-1", "minion-2"] {
             let op = Op::Started { token: token.into(), minion: minion.into(), times: 1 };
             history.push(operation("disk", op, 100, 100));
         }
     }
+
     for master in MASTERS {
         history.push(operation(master, Op::FinalKeys { keys: keys("rejected") }, 100, 100));
         let counters = BTreeMap::from([("minion-1".to_owned(), 2)]);
@@ -87,6 +90,7 @@ fn good() -> Vec<Operation> {
             history.push(operation(master, op, 100, 100));
         }
     }
+
     history
 }
 
@@ -176,6 +180,7 @@ fn a_doubled_start_and_a_start_that_no_client_asked_for_are_found() {
             *times = 2;
         }
     });
+
     assert_found(&found, |violation| matches!(violation, Violation::StartedTwice { times: 2, .. }));
     let found = doctored(|operation| {
         if let Op::Started { token, .. } = &mut operation.op {
@@ -192,6 +197,7 @@ fn one_submission_with_two_jobs_is_found() {
         let op = Op::FinalJob { jid: "21".into(), job: Some(seen("jobs-1-2")) };
         history.push(operation(master, op, 100, 100));
     }
+
     assert_found(
         &check(&history),
         |violation| matches!(violation, Violation::SubmittedTwice { jids, .. } if jids.len() == 2),
@@ -208,6 +214,7 @@ fn a_refused_submission_that_ran_is_found() {
             operation.ok = false;
         }
     });
+
     assert_found(
         &found,
         |violation| matches!(violation, Violation::RefusedRan { at, .. } if at == "minion-1"),
@@ -229,6 +236,7 @@ fn an_outcome_that_stayed_unknown_is_no_pass() {
             operation.ended_ns = NEVER;
         }
     });
+
     assert!(matches!(found.as_slice(), [Violation::Unresolved(_)]), "{found:?}");
     assert_eq!(Verdict::of(&found), Verdict::Unknown);
 }
@@ -244,6 +252,7 @@ fn a_flipped_key_is_found_at_a_read_and_at_the_end() {
         &found,
         |violation| matches!(violation, Violation::Key { at, .. } if at.contains("reads")),
     );
+
     let found = doctored(|operation| {
         if let Op::FinalKeys { keys: read } = &mut operation.op {
             *read = keys("accepted");
@@ -262,6 +271,7 @@ fn a_read_beside_a_decision_may_show_either_side_of_it() {
         history.push(operation("reads", Op::ReadKeys { keys: keys(state) }, 37, 39));
         assert_eq!(check(&history), [], "{state}");
     }
+
     let mut history = good();
     history.push(operation("reads", Op::ReadKeys { keys: keys("accepted") }, 39, 40));
     assert_found(&check(&history), |violation| matches!(violation, Violation::Key { .. }));
@@ -276,6 +286,7 @@ fn a_lost_a_changed_and_a_wrong_return_are_found() {
             view.missing.push(("minion-2".into(), "expired".into()));
         }
     });
+
     assert_found(
         &found,
         |violation| matches!(violation, Violation::Outcome { cause, .. } if cause.contains("at the end")),
@@ -284,6 +295,7 @@ fn a_lost_a_changed_and_a_wrong_return_are_found() {
         &found,
         |violation| matches!(violation, Violation::Outcome { cause, .. } if cause.contains("expired")),
     );
+
     // Wrong: something else than what the job prints.
     let found = doctored(|operation| {
         if let Some(view) = views(operation, "20") {
@@ -307,12 +319,14 @@ fn two_states_at_once_no_state_and_an_open_job_are_found() {
         &found,
         |violation| matches!(violation, Violation::Outcome { cause, .. } if cause == "it is in 2 states"),
     );
+
     let found = doctored(|operation| {
         if let Some(view) = views(operation, "20") {
             view.returns.remove("minion-1");
             view.done = false;
         }
     });
+
     assert_found(
         &found,
         |violation| matches!(violation, Violation::Outcome { cause, .. } if cause == "it is in 0 states"),
@@ -334,6 +348,7 @@ fn an_interruption_is_right_only_where_something_was_struck() {
         &doctored(interrupt),
         |violation| matches!(violation, Violation::Outcome { cause, .. } if cause.contains("nothing struck it")),
     );
+
     let mut history = good();
     history.iter_mut().for_each(interrupt);
     let victims = BTreeSet::from(["minion-1".to_owned()]);
@@ -353,6 +368,7 @@ fn a_mine_that_goes_back_is_found() {
         history.push(back);
         assert_found(&check(&history), |violation| matches!(violation, Violation::Mine { .. }));
     }
+
     let found = doctored(|operation| {
         if let Op::FinalMine { counters } = &mut operation.op {
             counters.clear();
@@ -400,6 +416,7 @@ fn a_master_that_runs_on_corrupt_data_is_found() {
         15,
         16,
     ));
+
     assert_eq!(check(&history), [Violation::RanCorrupt { master, cause }]);
     assert_eq!(Verdict::of(&check(&history)), Verdict::Fail);
 }
@@ -429,12 +446,14 @@ fn a_run_that_shows_too_little_is_no_pass() {
     ] {
         let mut history = good();
         history.iter_mut().for_each(doctor);
+
         history.extend((0..20).map(|at| {
             let mut refused =
                 operation("reads", Op::ReadKeys { keys: keys("rejected") }, 60 + at, 61);
             refused.ok = false;
             refused
         }));
+
         let found = check(&history);
         assert!(
             found.iter().any(|violation| matches!(violation, Violation::Empty(_))),
@@ -442,5 +461,6 @@ fn a_run_that_shows_too_little_is_no_pass() {
         );
         assert_ne!(Verdict::of(&found), Verdict::Pass);
     }
+
     assert_ne!(Verdict::of(&check(&[])), Verdict::Pass, "an empty history shows nothing");
 }

@@ -38,6 +38,7 @@ impl Judge {
         if let Some(path) = &self.edn {
             write(path, &edn::write(&operations)?)?;
         }
+
         if let Some(path) = &self.report {
             let facts = results::facts(&said);
             let title = results::title(&said);
@@ -51,12 +52,15 @@ impl Judge {
             };
             write(path, &report::page(&run))?;
         }
+
         if let Some(path) = &self.summary {
             write(path, &format!("{}\n", results::summary(&said, &operations, &violations)))?;
         }
+
         for violation in &violations {
             println!("VIOLATION {violation}");
         }
+
         let verdict = Verdict::of(&violations);
         println!("{} operations: {verdict:?}", operations.len());
         Ok(super::code_of(verdict))
@@ -106,6 +110,7 @@ mod tests {
                 ended_ns,
             }
         };
+
         let victims = BTreeSet::from(["m1".to_owned()]);
         let keys = || Op::FinalKeys { keys: BTreeMap::new() };
         vec![
@@ -126,6 +131,7 @@ mod tests {
             path("said"),
             "some words\n{\"mix\": \"kills\", \"verdict\": \"pass\", \"seed\": 3}\n",
         )?;
+
         let of_lines = Judge {
             history: path("h.jsonl"),
             run: Some(path("said")),
@@ -133,6 +139,7 @@ mod tests {
             edn: Some(path("h.edn")),
             summary: Some(path("h.json")),
         };
+
         let code = of_lines.run()?;
         let of_edn =
             Judge { history: path("h.edn"), run: None, report: None, edn: None, summary: None };
@@ -161,6 +168,7 @@ mod tests {
                 && summary.contains("\"verdict\":\"pass\""),
             "{summary}"
         );
+
         let mut old = history();
         old[3].op =
             Op::FinalKeys { keys: BTreeMap::from([("a".to_owned(), "pending".to_owned())]) };

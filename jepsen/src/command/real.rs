@@ -64,9 +64,11 @@ impl Real {
             }
             return Ok(ExitCode::SUCCESS);
         }
+
         let name = self.mix.as_deref().unwrap_or_default();
         let mix = mix::named(name);
         ensure!(self.probe || mix.is_some(), "there is no mix {name:?}: --list shows all of them");
+
         match inside::enter() {
             Ok(None) => {}
             Ok(Some(ended)) => {
@@ -75,8 +77,10 @@ impl Real {
             }
             Err(absent) => return Ok(skipped(&absent)),
         }
+
         // Without a mix there is only the question whether there could be one.
         let Some(mix) = mix.filter(|_| !self.probe) else { return probe() };
+
         let options = Options {
             seed: self.seed,
             time: Duration::from_secs(self.seconds),
@@ -85,10 +89,12 @@ impl Real {
             planted: self.planted.clone(),
             readers: self.readers,
         };
+
         println!(
             "{name}: {}; seed {}, {} s, {} masters",
             mix.about, self.seed, self.seconds, self.masters
         );
+
         let done = match super::runtime()?.block_on(run::run(&mix, &options)) {
             Ok(done) => done,
             Err(error) => match run::absent(&error) {
@@ -96,10 +102,12 @@ impl Real {
                 None => return Err(error),
             },
         };
+
         if let Some(path) = &self.history {
             std::fs::write(path, saltern_history::to_bytes(&done.history))
                 .with_context(|| path.display().to_string())?;
         }
+
         let said = done.report.summary();
         if let Some(path) = &self.report {
             let title = results::title(&said);
@@ -115,6 +123,7 @@ impl Real {
             });
             std::fs::write(path, page).with_context(|| path.display().to_string())?;
         }
+
         println!("{}", done.report);
         println!("{said}");
         Ok(match done.report.verdict() {

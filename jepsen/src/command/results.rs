@@ -22,6 +22,7 @@ impl Tables {
         for entry in std::fs::read_dir(&self.dir).with_context(name)? {
             paths.push(entry.with_context(name)?.path());
         }
+
         paths.sort();
         for path in paths {
             let extension =
@@ -29,6 +30,7 @@ impl Tables {
             if !matches!(extension, "json" | "log") {
                 continue;
             }
+
             let text =
                 std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
             let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
@@ -39,6 +41,7 @@ impl Tables {
                 _ => {}
             }
         }
+
         println!("{results}");
         Ok(if results.holds() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }

@@ -76,6 +76,7 @@ impl Browser {
         let program =
             program().context("there is no chromium: run ops/setup --tests, which installs it")?;
         let home = tempfile::Builder::new().prefix("saltern-browser-").tempdir()?;
+
         // Standard input and output become what the pipe's two ends are expected at.
         let script = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>/dev/null";
         let mut command = Command::new("sh");
@@ -99,10 +100,12 @@ impl Browser {
             "--ignore-certificate-errors",
             "--window-size=1280,900",
         ]);
+
         command.arg(format!("--user-data-dir={}", home.path().display())).env("HOME", home.path());
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0).spawn()?;
         let commands = child.stdin.take().context("its input")?;
+
         let mut said = BufReader::new(child.stdout.take().context("its output")?);
         let (tell, answers) = channel();
         std::thread::Builder::new().name("browser".into()).spawn(move || {
@@ -112,6 +115,7 @@ impl Browser {
                     Ok(1..) => {}
                     Ok(0) | Err(_) => return,
                 }
+
                 line.pop();
                 let Ok(value) = serde_json::from_slice(&line) else { return };
                 if tell.send(value).is_err() {
@@ -119,6 +123,7 @@ impl Browser {
                 }
             }
         })?;
+
         let clock = SystemClock::new();
         let session = None;
         let complaints = Vec::new();
@@ -131,6 +136,7 @@ impl Browser {
         for domain in ["Page.enable", "Runtime.enable", "Log.enable"] {
             browser.call(domain, json!({}))?;
         }
+
         Ok(browser)
     }
 
@@ -141,12 +147,14 @@ impl Browser {
         if let Some(session) = &self.session {
             command["sessionId"] = json!(session);
         }
+
         let mut bytes = serde_json::to_vec(&command)?;
         bytes.push(0);
         self.commands
             .write_all(&bytes)
             .and_then(|()| self.commands.flush())
             .context("the browser has ended")?;
+
         loop {
             let answer = match self.answers.recv_timeout(ANSWER_WITHIN) {
                 Ok(answer) => answer,
@@ -155,10 +163,12 @@ impl Browser {
                 }
                 Err(RecvTimeoutError::Disconnected) => bail!("{method}: the browser has ended"),
             };
+
             if answer["id"] != json!(self.next) {
                 self.note(&answer);
                 continue;
             }
+
             ensure!(answer["error"].is_null(), "{method}: {}", answer["error"]);
             return Ok(answer["result"].clone());
         }
@@ -223,6 +233,7 @@ impl Browser {
                 self.note(&event);
             }
         }
+
         bail!(
             "waited {PATIENCE:?} for {what} in vain; the page says:\n{}",
             self.text().unwrap_or_default()
@@ -246,12 +257,14 @@ impl Browser {
             " " => (32, Some(" ")),
             other => bail!("{other:?} is no key that is pressed here"),
         };
+
         let name = if key == " " { "Space" } else { key };
         let mut down =
             json!({ "type": "keyDown", "key": key, "code": name, "windowsVirtualKeyCode": code });
         if let Some(text) = text {
             down["text"] = json!(text);
         }
+
         self.call("Input.dispatchKeyEvent", down)?;
         let up =
             json!({ "type": "keyUp", "key": key, "code": name, "windowsVirtualKeyCode": code });
@@ -264,6 +277,7 @@ impl Browser {
             "!!document.activeElement && document.activeElement.matches({})",
             json!(selector)
         );
+
         for _ in 0..TABS_MAX {
             if self.value(&has)? == json!(true) {
                 let ring = "getComputedStyle(document.activeElement).outlineStyle";
@@ -275,6 +289,7 @@ impl Browser {
             }
             self.press("Tab")?;
         }
+
         bail!("{TABS_MAX} times Tab do not reach {selector}; the page says:\n{}", self.text()?)
     }
 

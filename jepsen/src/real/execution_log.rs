@@ -43,5 +43,6 @@ pub fn read(log: &Path) -> anyhow::Result<Vec<Execution>> {
             Some(_) | None => bail!("{}: {line:?} is neither a start nor an end", log.display()),
         }
     }
+
     Ok(executions)
 }

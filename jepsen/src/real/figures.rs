@@ -45,6 +45,7 @@ impl World {
                 tokio::time::sleep(LOOK).await;
             }
         };
+
         let waited = tokio::time::timeout(SETTLE, look).await;
         waited.unwrap_or_else(|_| {
             Err(anyhow::anyhow!("only {seen} of {minions} have a second session"))

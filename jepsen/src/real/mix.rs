@@ -327,6 +327,7 @@ mod tests {
         let mixes = all();
         let names: BTreeSet<&str> = mixes.iter().map(|mix| mix.name).collect();
         assert!(names.len() == mixes.len() && mixes.len() >= 12, "{names:?}");
+
         for mix in &mixes {
             assert!(!mix.nemeses(false).is_empty() && !mix.workloads.is_empty(), "{}", mix.name);
             assert_eq!(mix.nemeses(true).len(), mix.nemeses(false).len() + 1, "{}", mix.name);

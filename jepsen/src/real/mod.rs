@@ -154,6 +154,7 @@ impl World {
         for number in masters {
             let mut client = self.cluster.client(*number);
             burst.settle(&mut client, SETTLE).await?;
+
             let tally = burst.tally(&mut client).await?;
             match &first {
                 None => first = Some(tally),
@@ -165,6 +166,7 @@ impl World {
                 ),
             }
         }
+
         first.context("at least one master is asked")
     }
 

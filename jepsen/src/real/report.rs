@@ -82,6 +82,7 @@ impl Report {
             kind.0 += usize::from(operation.ok);
             kind.1 += 1;
         }
+
         let operations = kinds.values().fold((0, 0), |all, kind| (all.0 + kind.0, all.1 + kind.1));
         let led =
             history.iter().filter(|operation| matches!(operation.op, Op::Leads { .. })).count();
@@ -118,6 +119,7 @@ impl Report {
             .struck
             .iter()
             .map(|(name, row)| (name, json!({ "made": row.made, "observed": row.observed })));
+
         let kinds = self.kinds.iter().map(|(kind, (done, all))| (kind, json!([done, all])));
         let phases = self.phases.iter().map(|(phase, done, all)| (phase, json!([done, all])));
         let weather = self.weather.map(|felt| {
@@ -181,15 +183,19 @@ impl fmt::Display for Report {
         for (kind, (done, all)) in &self.kinds {
             writeln!(f, "  {kind:<16}{done:>8} of {all}")?;
         }
+
         for (phase, done, all) in &self.phases {
             writeln!(f, "phase {phase}: {done} of {all} operations carried out")?;
         }
+
         for (name, row) in &self.struck {
             writeln!(f, "nemesis {name}: {} faults, {} observed", row.made, row.observed)?;
         }
+
         for cause in &self.skipped {
             writeln!(f, "skipped: {cause}")?;
         }
+
         if let Some(Felt { carried, lost, doubled, overtaken, dropped }) = self.weather {
             writeln!(
                 f,
@@ -197,6 +203,7 @@ impl fmt::Display for Report {
                  {overtaken} overtaken, {dropped} dropped"
             )?;
         }
+
         let gaps = &self.availability;
         gap(f, "write gap", "forced changes of leader", &gaps.failover_gaps_ms)?;
         gap(f, "write gap", "the leader killed alone", &gaps.leader_killed_write_gaps_ms)?;
@@ -205,18 +212,22 @@ impl fmt::Display for Report {
         for (kind, gaps) in &gaps.write_gaps_ms {
             gap(f, "write gap", kind, gaps)?;
         }
+
         for (kind, gaps) in &gaps.minion_gaps_ms {
             gap(f, "minion gap", kind, gaps)?;
         }
+
         for violation in self.violations.iter().take(SHOWN_MAX) {
             writeln!(f, "VIOLATION {violation}")?;
         }
+
         if self.violations.len() > SHOWN_MAX {
             writeln!(f, "… and {} more", self.violations.len() - SHOWN_MAX)?;
         }
         if let Some(kept) = &self.kept {
             writeln!(f, "logs and data are kept in {}", kept.display())?;
         }
+
         let again = if self.verdict() == Verdict::Pass {
             String::new()
         } else {

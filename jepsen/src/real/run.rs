@@ -152,6 +152,7 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
         planted: options.planted.clone(),
         seed: options.seed,
     };
+
     let mut testbed = Testbed::lay(wanted, dir).await?;
     let load = Load::new(&testbed)?;
     for minion in &load.guests[..] {
@@ -159,6 +160,7 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
         let op = Op::Decide { minion: minion.clone(), decision: "accept".into(), changed: true };
         load.site.history.note("setup", op, 0, load.site.now());
     }
+
     let came_up = load.site.now();
     tracing::info!(ms = came_up.as_millis(), "everything is up");
     let (struck, skipped) = match under_load(mix, options, &mut testbed, &load).await {
@@ -169,13 +171,16 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
     if let Some(swarm) = &mut testbed.swarm {
         failover::wait_for_all(&load, swarm, ATTACHED_WITHIN).await;
     }
+
     // Guests enrol anew whenever their keys are gone, which is no decision; they end before the
     // last look.
     for guest in &mut testbed.cluster.fleet.minions[WORKERS..] {
         guest.process = None;
     }
+
     settle::wait_until_settled(&load.site).await;
     settle::read_all(&load).await?;
+
     let history = load.site.history.operations();
     let weather = testbed.net.weather();
     let report = Report::new(
@@ -188,6 +193,7 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
         weather,
         load.site.now(),
     );
+
     drop(testbed);
     Ok(Done { history, report })
 }
@@ -219,9 +225,11 @@ async fn under_load(
             Err(absent) => skipped.push(absent.0),
         }
     }
+
     if nemeses.is_empty() {
         return Err(Absent(skipped.join("; ")).into());
     }
+
     let quiet = (options.time * QUIET_PERCENT / 100).max(QUIET_MIN);
     let begun = load.site.now();
     let mut clients = JoinSet::new();
@@ -230,6 +238,7 @@ async fn under_load(
     tokio::time::sleep(quiet).await;
     overtime(load).await;
     phase(load, "faults");
+
     let mut struck: BTreeMap<String, Struck> = BTreeMap::new();
     let mut next = 0;
     while next < nemeses.len() || load.site.now() < begun + options.time.saturating_sub(quiet) {
@@ -246,22 +255,26 @@ async fn under_load(
         }
         pause(testbed, &mix.calm_ms).await;
     }
+
     overtime(load).await;
     phase(load, "healed");
     testbed.make_whole().await?;
     tokio::time::sleep(quiet).await;
     overtime(load).await;
     load.site.stop.cancel();
+
     let ended = async {
         while let Some(ended) = clients.join_next().await {
             ended?;
         }
         anyhow::Ok(())
     };
+
     match tokio::time::timeout(CLIENTS_END, ended).await {
         Ok(ended) => ended?,
         Err(_) => anyhow::bail!("clients go on {} s after their end", CLIENTS_END.as_secs()),
     }
+
     testbed.make_whole().await?;
     Ok((struck, skipped))
 }
@@ -280,6 +293,7 @@ async fn strike(
         Ok(made) => made,
         Err(error) => return Err(error.context(format!("making the fault {:?}", nemesis.name()))),
     };
+
     // Before it may stand a long search for who leads.
     let begun = testbed.harmed.take().unwrap_or(asked);
     tracing::info!(at_ms = begun.as_millis(), "{words}");
@@ -290,11 +304,13 @@ async fn strike(
         tokio::time::sleep(LOOK).await;
         seen = nemesis.observed(testbed).await?;
     }
+
     if let Err(error) = nemesis.heal(testbed).await {
         // A fault that does not heal is a finding of its own, and the run goes on for what else it
         // may show.
         testbed.not_up(nemesis.name(), format!("{words}: {error:#}"));
     }
+
     tracing::info!(at_ms = site.now().as_millis(), seen, "healed");
     testbed.make_whole().await?;
     let observed = seen.is_some();
@@ -342,10 +358,12 @@ pub fn judge(
         violations
             .push(Violation::Empty(format!("a fault of this mix cannot be made here: {cause}")));
     }
+
     for workload in shown::missing(mix.workloads, history) {
         violations
             .push(Violation::Empty(format!("nothing came of the workload {:?}", workload.name())));
     }
+
     for (name, row) in struck {
         if row.observed < row.made {
             let cause = format!(
@@ -356,6 +374,7 @@ pub fn judge(
             violations.push(Violation::Empty(cause));
         }
     }
+
     violations
 }
 
@@ -378,6 +397,7 @@ mod tests {
                 ended_ns,
             }
         };
+
         let victims = BTreeSet::from(["m1".to_owned()]);
         let values = BTreeMap::from([("r".to_owned(), 1)]);
         let mode = saltern_history::ReadMode::Consistent;
@@ -388,13 +408,16 @@ mod tests {
             at("register-1", Op::SetRegister { register: "r".into(), value: 1 }, 4),
             at("reads-1", read, 6),
         ];
+
         for master in ["m1", "m2"] {
             history.push(at(master, Op::FinalKeys { keys: BTreeMap::new() }, 8));
             history.push(at(master, Op::FinalRegisters { values: values.clone() }, 8));
         }
+
         let struck = |observed| BTreeMap::from([("kill".to_owned(), Struck { made: 1, observed })]);
         assert_eq!(judge(&mix, &history, &struck(1), &[]), []);
         history.remove(3);
+
         for (found, wanted) in [
             (judge(&mix, &history, &struck(1), &[]), "nothing came of the workload \"reads\""),
             (

@@ -46,6 +46,7 @@ pub async fn wait_until_settled(site: &Site) {
             }
         }
     };
+
     if tokio::time::timeout(SETTLE_TIMEOUT, settled).await.is_err() {
         tracing::error!("jobs are open after {} s", SETTLE_TIMEOUT.as_secs());
     }
@@ -60,6 +61,7 @@ pub async fn read_all(load: &Load) -> anyhow::Result<()> {
             jids.insert(jid.parse::<JobId>()?);
         }
     }
+
     let mut listed = Vec::new();
     for (number, port) in load.ports.iter().enumerate() {
         let jobs =
@@ -68,6 +70,7 @@ pub async fn read_all(load: &Load) -> anyhow::Result<()> {
         jids.extend(jobs.iter().filter(ours).map(|job| job.jid));
         listed.push(append::of(&jobs));
     }
+
     let rounds: BTreeSet<u64> = listed.iter().flat_map(|lists| lists.keys().copied()).collect();
     for (number, port) in load.ports.iter().enumerate() {
         let at = site.now();
@@ -75,10 +78,12 @@ pub async fn read_all(load: &Load) -> anyhow::Result<()> {
             let lists = listed[number].get(round).cloned().unwrap_or_default();
             site.history.note(&port.master, Op::FinalLists { round: *round, lists }, 0, at);
         }
+
         read_master(load, number, &jids)
             .await
             .with_context(|| format!("what {} holds", port.master))?;
     }
+
     super::workload::pushes::read_all(load).await;
     read_marks(site)?;
     read_batches(site)
@@ -119,6 +124,7 @@ async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyh
             .value;
     let at = site.now();
     site.history.note(master, Op::FinalKeys { keys: keys::states(&keys) }, 0, at);
+
     let settings = again(|| async { client().get::<Value>("/v1/config", "consistent=true").await })
         .await?
         .value;
@@ -128,6 +134,7 @@ async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyh
         0,
         site.now(),
     );
+
     let path = format!("/v1/mine?kind=glob&target=*&function={FUNCTION}");
     let entries =
         again(|| async { client().get::<Vec<MineEntry>>(&path, "consistent=true").await })
@@ -136,12 +143,14 @@ async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyh
     let mut counters: BTreeMap<String, u64> = mine::numbers(&entries);
     counters.retain(|minion, _| load.workers.contains(minion));
     site.history.note(master, Op::FinalMine { counters }, 0, site.now());
+
     let reads = stream::iter(jids.iter().copied().map(|jid| read_job(site, number, jid)));
     let mut reads = reads.buffer_unordered(READERS);
     while let Some(read) = reads.next().await {
         let (jid, view) = read?;
         let seen = view.as_ref().map(jobs::seen);
         ensure!(seen != Some(None), "{master} shows another job as {jid}: {view:?}");
+
         site.history.note(
             master,
             Op::FinalJob { jid: jid.to_string(), job: seen.flatten() },
@@ -149,6 +158,7 @@ async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyh
             at,
         );
     }
+
     Ok(())
 }
 
@@ -186,6 +196,7 @@ where
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
+
     match tokio::time::timeout(READ_TIMEOUT, asking).await {
         Ok(answer) => Ok(answer),
         Err(_) => match last {
@@ -228,5 +239,6 @@ fn read_batches(site: &Site) -> anyhow::Result<()> {
             at,
         );
     }
+
     Ok(())
 }

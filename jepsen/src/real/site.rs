@@ -177,6 +177,7 @@ impl Site {
                     Verb::Put => client.put::<B, T>(path, body).await,
                 }
             };
+
             match tokio::time::timeout(ATTEMPT_TIMEOUT, attempt).await {
                 Ok(Ok(answer)) => return Written::Done(answer),
                 Ok(Err(error)) if is_denied(&error) => return Written::Denied,
@@ -185,9 +186,11 @@ impl Site {
                 // out.
                 Ok(Err(_)) | Err(_) => unsure = true,
             }
+
             if self.now() > deadline {
                 return Written::Unknown;
             }
+
             tokio::time::sleep(RESOLVE_PAUSE).await;
         }
     }
@@ -208,6 +211,7 @@ impl Site {
             Outcome::Refused => (false, 0, now),
             Outcome::Unknown => (false, 0, NEVER),
         };
+
         let process = process.to_owned();
         self.history.push(Operation {
             process,

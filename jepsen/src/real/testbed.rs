@@ -164,6 +164,7 @@ impl Testbed {
             .map_err(|error| Absent(error.to_string()))?;
         let with_disks = (0..wanted.masters).map(Member::Master).chain([Member::Minion(0)]);
         let disks = if wanted.disks { Some(Disks::make(dir, with_disks)?) } else { None };
+
         let found = Binaries::find()?;
         let starters = dir.join("starters");
         let programs = Binaries {
@@ -172,10 +173,12 @@ impl Testbed {
             minion: net::starter(&starters, &found.minion)?,
             swarm: net::starter(&starters, &found.swarm)?,
         };
+
         let mut environment = super::faults::environment();
         if let Some(planted) = &wanted.planted {
             environment.insert(PLANTED.into(), planted.clone());
         }
+
         if wanted.clocks {
             environment.extend(super::nemesis::clock::environment(DIR_PLACEHOLDER)?);
             for number in 1..=wanted.masters {
@@ -184,6 +187,7 @@ impl Testbed {
                 super::nemesis::clock::set(&own, super::nemesis::clock::TRUE)?;
             }
         }
+
         let plan = Plan {
             masters: wanted.masters,
             minions,
@@ -198,13 +202,16 @@ impl Testbed {
             programs: Some(programs),
             ..Plan::default()
         };
+
         let mut cluster =
             Cluster::bring_up_masters(plan, &mut |what| tracing::info!("{what}")).await?;
         for minion in &mut cluster.fleet.minions {
             super::nemesis::clock::forget(&mut minion.environment);
         }
+
         std::fs::create_dir_all(dir.join("marks"))?;
         std::fs::create_dir_all(dir.join(super::workload::starts::BATCH_LOGS))?;
+
         let sockets = cluster.fleet.masters.iter().map(Master::socket).collect();
         let site = Site::new(sockets, dir, wanted.seed);
         let rng = site.rng(1);
@@ -222,6 +229,7 @@ impl Testbed {
             harmed: None,
             started: BTreeMap::new(),
         };
+
         testbed.set("drain_spread_ms", 400).await?;
         testbed.cluster.add_minions(&mut |what| tracing::info!("{what}")).await?;
         testbed.start_swarm().await?;
@@ -241,6 +249,7 @@ impl Testbed {
         if self.wanted.swarm == 0 {
             return Ok(());
         }
+
         let fleet = &self.cluster.fleet;
         let port = fleet.ports().session;
         let wanted = SwarmPlan {
@@ -257,6 +266,7 @@ impl Testbed {
             extra: String::new(),
             per_second: SWARM_PER_SECOND,
         };
+
         let count = self.wanted.swarm;
         let mut swarm = Swarm::start(&wanted)?;
         swarm
@@ -321,6 +331,7 @@ impl Testbed {
         with_leader: bool,
     ) -> Vec<usize> {
         use rand::seq::SliceRandom;
+
         let mut all: Vec<usize> =
             (0..self.masters()).filter(|number| Some(*number) != leader).collect();
         all.shuffle(&mut self.rng);
@@ -329,6 +340,7 @@ impl Testbed {
             Some(leader) => all.push(leader),
             None => {}
         }
+
         all.truncate(count);
         all
     }
@@ -434,10 +446,12 @@ impl Testbed {
                 self.not_up(&name, format!("it ended by itself: {ended}"));
                 self.cluster.fleet.masters[number].process = None;
             }
+
             if self.cluster.fleet.masters[number].process.is_none() {
                 self.start(number)?;
             }
         }
+
         for number in 0..self.masters() {
             if let Err(error) = self.cluster.wait_for_serving(number, UP_TIMEOUT).await {
                 let name = self.name(number);
@@ -449,11 +463,13 @@ impl Testbed {
                     return Err(Down(name).into());
                 }
             }
+
             if let Some(started) = self.started.remove(&number) {
                 let op = Op::Restart { member: self.name(number), cause: None };
                 self.site.record("nemesis", op, Outcome::Done(0), started);
             }
         }
+
         self.apart.clear();
         for number in 0..self.cluster.fleet.minions.len() {
             let minion = &mut self.cluster.fleet.minions[number];
@@ -467,6 +483,7 @@ impl Testbed {
                 self.cluster.fleet.start_minion(number)?;
             }
         }
+
         Ok(())
     }
 

@@ -117,6 +117,7 @@ pub fn limits(figures: &Figures) -> Vec<Limit> {
         let enough = gaps.count as u64 >= FAILOVERS_MIN;
         enough && gaps.p50 <= p50_max && gaps.p99 <= p99_max && gaps.max <= longest_max
     };
+
     let minions = format!("p99 ≤ {MINION_GAP_MS_MAX} ms");
     let whole = format!("longest ≤ {WHOLE_CLUSTER_MS_MAX} ms");
     vec![

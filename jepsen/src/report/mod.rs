@@ -81,6 +81,7 @@ pub fn page(run: &Run<'_>) -> String {
         (faults_table(run.operations))
         (availability_table(run.operations))
     };
+
     html_page(&format!("{}: {verdict}", run.title), include_str!("style.css"), content)
 }
 
@@ -111,6 +112,7 @@ fn anomalies(run: &Run<'_>) -> Markup {
         history.extend(run.operations.iter().map(HistoryLine::new));
         history.sort_unstable_by_key(|line| line.begun_ns);
     }
+
     let omitted = run.violations.len().saturating_sub(VIOLATIONS_MAX);
 
     html! {
@@ -177,12 +179,14 @@ fn evidence(violation: &Violation, history: &[HistoryLine]) -> Vec<String> {
     if omitted > 0 {
         lines.push(format!("… {omitted} earlier ones"));
     }
+
     for line in &relevant[omitted..] {
         lines.push(match line.json.char_indices().nth(LINE_CHARS_MAX) {
             Some((end, _)) => format!("{}…", &line.json[..end]),
             None => line.json.clone(),
         });
     }
+
     lines
 }
 
@@ -241,6 +245,7 @@ fn availability_table(operations: &[Operation]) -> Markup {
             (row(&format!("minions, after {kind}"), gaps_ms))
         }
     };
+
     table_section("Availability", &["gap", "times", "p50", "p90", "p99", "longest"], rows)
 }
 

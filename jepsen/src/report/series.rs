@@ -15,6 +15,7 @@ pub fn of(operations: &[Operation]) -> Series {
     let end_ms = |operation: &Operation| ms(operation.begun_ns.max(operation.ended().unwrap_or(0)));
     let length_ms = operations.iter().map(end_ms).max().unwrap_or_default().max(1);
     let mut ended = Vec::new();
+
     let mut phases = Vec::new();
     let mut leaders = Vec::new();
     let mut faults = Vec::new();
@@ -33,6 +34,7 @@ pub fn of(operations: &[Operation]) -> Series {
             _ => ended.push((to_ms, Ended::Unknown)),
         }
     }
+
     faults.sort_by_key(|band| band.from_ms);
     Series {
         phases: successive(phases.into_iter(), length_ms),
@@ -50,6 +52,7 @@ fn minions_of(operations: &[Operation]) -> Vec<(u64, u64)> {
             changes.push((ms(operation.begun_ns), minion, master.is_some()));
         }
     }
+
     changes.sort_unstable();
     let mut working = BTreeSet::new();
     let mut counts = Vec::new();
@@ -61,6 +64,7 @@ fn minions_of(operations: &[Operation]) -> Vec<(u64, u64)> {
         }
         counts.push((at, working.len() as u64));
     }
+
     counts
 }
 
@@ -71,6 +75,7 @@ pub fn kinds(operations: &[Operation]) -> Vec<(String, [u64; 3], Option<Spread>)
     for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
         let (counts, took) = kinds.entry(operation.op.name()).or_default();
         counts[if operation.ok { 0 } else { 1 + usize::from(operation.is_unknown()) }] += 1;
+
         took.extend(
             operation
                 .ended()

@@ -23,6 +23,7 @@ fn history() -> Vec<Operation> {
         let victims = BTreeSet::from(["m1".to_owned()]);
         at("nemesis", Op::Strike { strike: words.into(), victims }, begun, ended)
     };
+
     let works = |name: &str, master: Option<&str>, when| {
         at(
             "watch",
@@ -31,6 +32,7 @@ fn history() -> Vec<Operation> {
             when,
         )
     };
+
     let mut history: Vec<Operation> = (1..=400).map(|number| set(number, number * 50)).collect();
     history.extend([
         at("nemesis", Op::Phase { phase: "quiet".into() }, 0, 0),
@@ -44,6 +46,7 @@ fn history() -> Vec<Operation> {
         works("a", None, 5_100),
         works("a", Some("m2"), 5_900),
     ]);
+
     history[7].ok = false;
     (history[8].ok, history[8].ended_ns) = (false, NEVER);
     history
@@ -58,10 +61,12 @@ fn a_series_counts_what_happened_in_each_step() {
     });
     assert_eq!(total, [398, 1, 1]);
     assert_eq!(series.moments[40].took_ms.map(|took| (took.p50, took.max)), Some((10, 10)));
+
     let band =
         |from_ms, to_ms, name: &str| Band { from_ms, to_ms, name: name.into(), title: name.into() };
     assert_eq!(series.leaders, [band(100, 5_400, "m1"), band(5_400, 20_010, "m2")]);
     assert_eq!(series.minions, [(200, 1), (300, 2), (5_100, 1), (5_900, 2)]);
+
     let lanes: Vec<&str> = series.faults.iter().map(|band| band.name.as_str()).collect();
     assert_eq!(lanes, ["kill", "partition halves"]);
     assert_eq!(kinds(&history())[0].1, [398, 1, 1]);
@@ -83,6 +88,7 @@ fn a_page_is_whole_in_itself_and_runs_nothing() {
         },
         Violation::Empty("nothing was \"struck\"".into()),
     ];
+
     let facts = vec![("seed".to_owned(), "7".to_owned())];
     let run = Run {
         title: "real: <mix>".into(),
@@ -91,12 +97,14 @@ fn a_page_is_whole_in_itself_and_runs_nothing() {
         operations: &history,
         violations: &violations,
     };
+
     let page = page(&run);
     for never in
         ["<script", "http:", "https:", "src=", "@import", "url(", "<r&1>", "<now>", "a <read>"]
     {
         assert!(!page.contains(never), "{never}");
     }
+
     for wanted in [
         "&lt;r&amp;1&gt;",
         "class=\"fail\"",
@@ -107,7 +115,9 @@ fn a_page_is_whole_in_itself_and_runs_nothing() {
     ] {
         assert!(page.contains(wanted), "{wanted}");
     }
+
     assert_eq!(page.matches("<svg").count(), page.matches("</svg>").count());
+
     // An operation that is named by its place stands under the anomaly, and the newest ones on a
     // register.
     assert_eq!(page.matches("&quot;v&quot;:7,").count(), 1, "the operation that is named");

@@ -25,6 +25,7 @@ impl Manifest {
             others: Vec::new(),
             unshared: Vec::new(),
         };
+
         let mut section = String::new();
         for (at, line) in file.lines() {
             let line = line.split(" #").next().unwrap_or_default().trim();
@@ -35,11 +36,13 @@ impl Manifest {
                 }
                 continue;
             }
+
             let Some((key, value)) =
                 line.split_once('=').filter(|_| section.ends_with("dependencies"))
             else {
                 continue;
             };
+
             let key = key.trim();
             let name = key.split('.').next().unwrap_or(key);
             manifest.put(&section, name);
@@ -47,6 +50,7 @@ impl Manifest {
                 manifest.unshared.push(at);
             }
         }
+
         manifest
     }
 

@@ -44,6 +44,7 @@ fn opens_by_name(line: &str) -> bool {
         rest.starts_with(|first: char| first.is_ascii_lowercase())
             && !HARMLESS.iter().any(|name| rest.starts_with(name))
     });
+
     let opens_file = [
         "File::open",
         "File::create",
@@ -52,6 +53,7 @@ fn opens_by_name(line: &str) -> bool {
         "DirBuilder",
         "canonicalize(",
     ];
+
     calls_fs_function || opens_file.into_iter().any(|call| after(call).next().is_some())
 }
 
@@ -75,6 +77,7 @@ fn direct_file_access(files: &[File]) -> Vec<String> {
             ));
         }
     }
+
     complaints
 }
 

@@ -66,6 +66,7 @@ fn collect(root: &Path, dir: &Path, files: &mut Vec<File>) {
         let entry = entry.expect("a directory can be listed");
         let path = entry.path();
         let name = entry.file_name();
+
         let kind = entry.file_type().expect("a file has a type");
         let name = name.to_string_lossy();
         let own = name != "target" && (!name.starts_with('.') || DOTFOLDERS.contains(&&*name));
@@ -104,6 +105,7 @@ pub fn code(source: &str) -> String {
             '\'' => character(&chars, at).unwrap_or(0),
             _ => 0,
         };
+
         if len == 0 {
             out.push(chars[at]);
             at += 1;
@@ -112,6 +114,7 @@ pub fn code(source: &str) -> String {
             at += len;
         }
     }
+
     out
 }
 
@@ -145,11 +148,13 @@ fn block_comment(chars: &[char], from: usize) -> usize {
                 continue;
             }
         }
+
         at += 2;
         if depth == 0 {
             return at - from;
         }
     }
+
     chars.len() - from
 }
 
@@ -167,6 +172,7 @@ fn raw(chars: &[char], from: usize) -> Option<usize> {
     if chars.get(from + 1 + hashes) != Some(&'"') {
         return None;
     }
+
     let body = from + 2 + hashes;
     let closed = |chars: &[char], at: usize| {
         chars[at] == '"'

@@ -33,6 +33,7 @@ fn named_after(code: &str, root: &str) -> Vec<String> {
             }
         }
     }
+
     found
 }
 
@@ -53,6 +54,7 @@ fn cycles(files: &[File]) -> Vec<String> {
                 .or_default()
                 .extend(used.into_iter().filter(|used| used != module[0]));
         }
+
         // A module that imports none of those that are left, or that none of them imports, is in no
         // cycle.
         while let Some(free) = imports.keys().copied().find(|module| {
@@ -61,6 +63,7 @@ fn cycles(files: &[File]) -> Vec<String> {
         }) {
             imports.remove(free);
         }
+
         if !imports.is_empty() {
             complaints.push(format!(
                 "{name}: {:?} import each other in a circle; move what they share below them",
@@ -68,6 +71,7 @@ fn cycles(files: &[File]) -> Vec<String> {
             ));
         }
     }
+
     complaints
 }
 
@@ -82,6 +86,7 @@ fn no_modules_import_each_other_in_a_circle() {
             File::made_up("store/src/d.rs", ""),
         ]
     };
+
     noticed(&cycles(&with("fn f() { crate::a::f() }")), &[r#"["a", "b", "c"]"#]);
     clean(cycles(&with("// crate::a\n#[cfg(test)]\nmod tests { use crate::a; }")));
 }

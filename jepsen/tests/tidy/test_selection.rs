@@ -52,6 +52,7 @@ fn test_names(file: &File) -> Vec<String> {
             follows_test_attribute = false;
         }
     }
+
     names
 }
 
@@ -74,6 +75,7 @@ fn stale_prefixes(files: &[File]) -> Vec<String> {
             }
         }
     }
+
     complaints
 }
 
@@ -89,6 +91,7 @@ fn every_listed_test_and_path_exists() {
             File::made_up(LIST, list),
         ])
     };
+
     clean(with_list("log::slow::holds 30 store/tests"));
     noticed(&with_list("log::holds 30 store/tests"), &["log::holds"]);
     noticed(&with_list("log::slow:: 30 store/gone"), &["store/gone"]);

@@ -47,6 +47,7 @@ pub fn state_report(returned: &Value) -> Option<StateResult> {
     let result = returned.get("result")?;
     let mut changes = returned.get("changes")?.as_object()?.clone();
     let mut result = (!result.is_null()).then(|| *result == true);
+
     // Salt shows these as states of their own. Here the worst result counts.
     for inner in returned["sub_state_run"].as_array().into_iter().flatten() {
         let own = state_report(inner)?;
@@ -55,6 +56,7 @@ pub fn state_report(returned: &Value) -> Option<StateResult> {
         }
         changes.extend(own.has_changes().then(|| (words(&inner["low"]["name"]), own.changes)));
     }
+
     Some(StateResult {
         result,
         may_run: result.is_none() && changes.is_empty(),

@@ -150,6 +150,7 @@ impl Bridge {
         if !has_daemon && process.resident_mib() <= self.settings.memory_mib / 2 {
             self.warm = Some((process, setup));
         }
+
         result.map_err(BridgeError::Salt)
     }
 
@@ -161,6 +162,7 @@ impl Bridge {
                  set salt_python to a Python that has Salt 3006 or newer"
             )
         };
+
         let start = json!({"do": "start", "environments": peer.tree().environments(), "own": peer.own_files(), "asked": OF_DAEMONS});
         let mut process = Process::start(&self.settings, self.clock.clone())
             .map_err(|error| unusable(error.to_string()))?;

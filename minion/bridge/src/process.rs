@@ -59,6 +59,7 @@ impl Process {
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_read_timeout(Some(TICK))?;
         socket.set_write_timeout(Some(TICK))?;
+
         let mut command = Command::new(settings.python());
         command
             .arg("-s")
@@ -67,17 +68,20 @@ impl Process {
             .process_group(0)
             .env_clear()
             .env("LANG", "C.UTF-8");
+
         // Modules put sets into their comments, and a plan is applied only if another process says
         // the same.
         command.env("PYTHONHASHSEED", "0");
         command
             .envs(INHERITED.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+
         // What modules print may hold secrets and has no bound. Salt's daemons drop it too.
         let child = command
             .stdin(OwnedFd::from(theirs))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
+
         Ok(Self {
             child,
             socket: BufReader::new(socket),
@@ -107,6 +111,7 @@ impl Process {
                     .child
                     .wait()
                     .map_or_else(|error| error.to_string(), |status| status.to_string());
+
                 match breach {
                     Breach::Ended => format!("Python ended without an answer ({status})"),
                     Breach::Late => format!(
@@ -173,6 +178,7 @@ impl Process {
                     .map_err(|error| error.to_string()),
                 Said::Call(call) => peer.call(&call),
             };
+
             self.send(&json!(answer), peer, deadline)?;
         }
     }

@@ -88,6 +88,7 @@ pub fn exact(value: &data::Value) -> Value {
     if value.kind() != ValueKind::Map {
         return to_json(value);
     }
+
     let pairs = pairs(value);
     if pairs
         .iter()
@@ -95,5 +96,6 @@ pub fn exact(value: &data::Value) -> Value {
     {
         return pairs.iter().map(|(key, value)| (data::text(key), exact(value))).collect();
     }
+
     json!({"__pairs__": pairs.iter().map(|(key, value)| json!([exact(key), exact(value)])).collect::<Value>()})
 }

@@ -77,6 +77,7 @@ impl OwnPython {
             ("_states", Some(stem)) => (&mut self.states, stem),
             _ => return Ok(()),
         };
+
         let text = String::from_utf8_lossy(&bytes);
         let module = text
             .lines()
@@ -90,6 +91,7 @@ impl OwnPython {
             let name = format!("{}.{}", module.unwrap_or(stem), function.trim_end_matches('_'));
             Some((name, Place { file: path.into(), line }))
         }));
+
         Ok(())
     }
 

@@ -46,6 +46,7 @@ impl Args {
                 }
             }
         }
+
         for (key, value) in keywords.iter().filter(|(key, _)| !key.starts_with("__")) {
             let Some(parameter) = catalog::by_name(parameters, key) else {
                 return Err(ArgumentError(format!("it has no parameter {key:?}")));
@@ -55,11 +56,13 @@ impl Args {
                 return Err(ArgumentError(format!("{key} was given twice")));
             }
         }
+
         for Parameter { name, form, .. } in parameters {
             if *form == Form::Required && !args.named.contains_key(*name) {
                 return Err(ArgumentError(format!("{name} is missing")));
             }
         }
+
         Ok(args)
     }
 
@@ -261,6 +264,7 @@ impl Args {
                 return Err(refuse(value));
             }
         };
+
         let mut pairs = Vec::new();
         for (key, value) in maps.into_iter().flatten() {
             match value {
@@ -270,6 +274,7 @@ impl Args {
                 Value::Array(_) | Value::Object(_) => return Err(refuse(value)),
             }
         }
+
         Ok(pairs)
     }
 
@@ -310,6 +315,7 @@ pub fn check_options(
             .strip_prefix('-')
             .is_some_and(|short| short.chars().all(|letter| letters.contains(letter))),
     };
+
     let Some(option) = options.iter().find(|option| !is_known(option)) else { return Ok(()) };
     let names: String = names.iter().flat_map(|name| [" --", name]).collect();
     Err(ArgumentError(format!(
@@ -355,6 +361,7 @@ mod tests {
             let error = bound(positional, keywords).expect_err(expect);
             assert!(error.contains(expect), "{error}");
         }
+
         let args = bound(json!([["a"]]), json!({"timeout": "soon"})).expect("bound");
         assert!(args.text("cmd").is_err() && args.seconds("timeout").is_err());
         let error = args.flag("timeout", false).expect_err("a text is no truth").to_string();

@@ -190,6 +190,7 @@ impl Directory {
                 })?;
             return Ok(Identity::from_seed(seed));
         }
+
         let seed = draw::<32>(entropy);
         self.write(&path, &seed)?;
         Ok(Identity::from_seed(seed))
@@ -322,6 +323,7 @@ pub fn lock(root: &Path) -> Result<DirectoryLock, DirectoryError> {
     use rustix::fs::{FlockOperation, flock};
     use std::io::{Read, Write};
     use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+
     let disk = |path: &Path| {
         let shown = path.display().to_string();
         move |error: std::io::Error| DirectoryError::Disk {
@@ -329,6 +331,7 @@ pub fn lock(root: &Path) -> Result<DirectoryLock, DirectoryError> {
             source: std::io::Error::new(error.kind(), format!("{shown}: {error}")),
         }
     };
+
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(root).map_err(disk(root))?;
     let path = root.join("lock");
     let mut options = std::fs::OpenOptions::new();
@@ -345,7 +348,9 @@ pub fn lock(root: &Path) -> Result<DirectoryLock, DirectoryError> {
         file.take(20).read_to_string(&mut pid).map_err(disk(&path))?;
         return Err(DirectoryError::Taken { path: root.into(), pid: pid.trim().to_owned() });
     }
+
     file.set_len(0).map_err(disk(&path))?;
+
     // The pid is only for the message above, and a minion has to start on a full disk.
     let _ = file.write_all(std::process::id().to_string().as_bytes());
     Ok(DirectoryLock(file))

@@ -29,6 +29,7 @@ pub fn end(jid: JobId, supervisor: u32) -> io::Result<usize> {
     if !members.iter().any(|pid| carries(*pid, &name)) {
         return Ok(0);
     }
+
     for pid in &members {
         // It may have ended since it was listed.
         let _ = kill_process(*pid, Signal::KILL);
@@ -47,9 +48,11 @@ pub fn end_own(mark: &str) -> String {
             );
         }
     };
+
     let own = getpid();
     let name = format!("{JOB_VARIABLE}={mark}");
     let mut daemons = Vec::new();
+
     // A supervisor leads a session that is its job's alone, whatever became of the mark in there.
     let jobs_session = carries(own, &name).then(|| i64::from(own.as_raw_nonzero().get()));
     let is_jobs = |(pid, session): &&(Pid, i64)| {
@@ -64,9 +67,11 @@ pub fn end_own(mark: &str) -> String {
             daemons.push(format!("{} (pid {})", program.trim(), pid.as_raw_nonzero()));
         }
     }
+
     if daemons.is_empty() {
         return "Its processes were ended; none was found to run on.".into();
     }
+
     format!(
         "Its processes were ended, except these, which had detached and run on: {}.",
         daemons.join(", ")
@@ -123,6 +128,7 @@ mod tests {
     #[test]
     fn a_session_of_another_program_is_left_alone() {
         let jid = JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_000_000), 1);
+
         // A session of its own: the one that this test runs in may have begun outside of what /proc
         // shows here.
         let mut stranger = std::process::Command::new("setsid")
@@ -136,6 +142,7 @@ mod tests {
             std::thread::sleep(std::time::Duration::from_millis(10));
             looks += 1;
         }
+
         let ended = end(jid, session).expect("looked");
         let lives = stranger.try_wait().expect("ours").is_none();
         stranger.kill().expect("ours");

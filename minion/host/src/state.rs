@@ -177,6 +177,7 @@ impl Found {
         let Self::Unknown(Change { trial: Some(trial), .. }) = self else {
             return Ok(self.foretell());
         };
+
         let report = trial(host)?;
         Ok(StateResult {
             result: report.result.filter(|good| !good || report.changes == json!({})),

@@ -44,6 +44,7 @@ fn parse(text: &str) -> Vec<Entry> {
         } else {
             line.find(" #").unwrap_or(line.len())
         };
+
         let (alias, comment) = line.split_at(line[..end].trim_end().len());
         match (entries.iter_mut().rfind(|entry| !entry.name.is_empty()), alias.split_once(':')) {
             (Some(continued), _) if alias.starts_with([' ', '\t']) => {
@@ -59,6 +60,7 @@ fn parse(text: &str) -> Vec<Entry> {
             (_, None) => entries.push(Entry { comment: line.trim().into(), ..Entry::default() }),
         }
     }
+
     entries
 }
 
@@ -83,12 +85,14 @@ fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
                     comment: String::new(),
                 }),
             }
+
             (
                 format!("Alias {name} -> {target} is set to be added"),
                 format!("Set email alias {name} -> {target}"),
             )
         }
     };
+
     let line = |Entry { name, target, comment }| {
         if name.is_empty() { comment } else { format!("{name}: {target}{comment}") }
     };
@@ -99,6 +103,7 @@ fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
             host.create_dirs(CACHE_DIR)?;
             host.write(outdated_mark(), "", 0o600)?;
         }
+
         host.write(FILE, file_of(entries.into_iter().map(line)), 0o644)?;
         has_database.then(|| rebuild(host)).transpose()?;
         Ok(StateResult::new(done, changes))
@@ -109,6 +114,7 @@ fn as_wanted(host: &Host, comment: String) -> Looked {
     if !(host.is_file(outdated_mark()) && host.has_tool("newaliases")) {
         return Found::as_wanted(comment);
     }
+
     let changes = json!({"newaliases": true});
     Found::differs(
         StateResult::new("The database of aliases is set to be rebuilt", changes.clone()),

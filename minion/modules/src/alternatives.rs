@@ -96,6 +96,7 @@ fn command(host: &Host, args: &Args, action: &str) -> Result<Program, ArgumentEr
     if action == "display" {
         return Ok(program.arg(name(args)?));
     }
+
     let path = |argument| args.line(argument)?.map(|_| absolute(host, args, argument)).transpose();
     let priority = args.integer::<i32>("priority")?.map(|priority| priority.to_string());
     Ok(program
@@ -118,6 +119,7 @@ fn install(host: &Host, args: &Args) -> Looked {
     if group.has(&path) {
         return Found::as_wanted(format!("{subject} is already registered"));
     }
+
     let changes = json!({"name": group.name, "link": args.get("link"), "path": path, "priority": args.get("priority")});
     Found::to_be(&subject, "registered", changes, move |host| host.execute(&program))
 }
@@ -127,6 +129,7 @@ fn remove(host: &Host, args: &Args) -> Looked {
     let group = Group::read(host, args)?;
     let path = absolute(host, args, "path")?;
     let subject = format!("Alternative {path} for {}", group.name);
+
     // One whose file is gone is no longer shown, though the name may still lead to it.
     if !group.has(&path) && current(host, &group.name).as_ref() != Some(&path) {
         return Found::as_wanted(format!("{subject} is not registered"));
@@ -141,6 +144,7 @@ fn set(host: &Host, args: &Args) -> Looked {
     if current(host, &name).as_ref() == Some(&path) {
         return Found::as_wanted(format!("Alternative for {name} already set to {path}"));
     }
+
     let subject = format!("Alternative {path} for {name}");
     Found::to_be(&subject, "chosen", json!({"path": path}), move |host| host.execute(&program))
 }
@@ -152,6 +156,7 @@ fn auto(host: &Host, args: &Args) -> Looked {
     if status.ends_with(" auto mode") || status.ends_with(" is auto.") {
         return Found::as_wanted(format!("{} already in auto mode", group.name));
     }
+
     Found::to_be(&group.name, "put in auto mode", json!({"mode": "auto"}), move |host| {
         host.execute(&program)
     })

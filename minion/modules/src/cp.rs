@@ -32,6 +32,7 @@ fn get_file(host: &HostMut, args: &Args) -> Outcomes {
     let dest = destination(host, args)?;
     let Some(origin) = origin(host, args, &url)? else { return nothing("") };
     host.check_parents(&dest)?;
+
     let is_dir = dest.ends_with('/') || host.is_dir(&dest);
     let dest = if is_dir { Path::new(&dest).join(origin.file_name()) } else { dest.into() };
     if let Some(dir) = dest.parent().filter(|dir| !host.is_dir(dir)) {
@@ -73,6 +74,7 @@ fn cache_file(host: &HostMut, args: &Args) -> Outcomes {
     if let Source::Local(path) = Source::parse(&url, "")? {
         return Ok(Value::from(path).into());
     }
+
     let dest = cached(&url, args)?;
     host.create_cache_dir(dest.parent().unwrap_or(&dest))?;
     Ok(copy(host, &origin, &dest)?.into())
@@ -109,6 +111,7 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
         host.create_dirs(&dest)?;
         return Ok(json!({ dest.to_string_lossy(): true }).into());
     };
+
     let chunk = BASE64_STANDARD
         .decode(chunk)
         .map_err(|error| ArgumentError(format!("chunk is no base64: {error}")))?;
@@ -118,6 +121,7 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
     if !args.flag("append", false)? {
         host.remove(&partial)?;
     }
+
     host.at("write", &partial, |place| {
         place.open(OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE)?.write_all(&chunk)
     })?;
@@ -128,6 +132,7 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
     if found.ok() != Some(wanted) {
         return Err(cannot("write", &dest)("parts of it are missing; copy it again"));
     }
+
     host.create_dirs(dest.parent().unwrap_or(&dest))?;
     let permissions = Permissions { mode: args.integer("mode")?, ..Permissions::default() };
     host.replace(&host.follow(&dest)?, &mut content, permissions)?;
@@ -137,6 +142,7 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
 fn copy_dir(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes {
     let (saltenv, dir) = in_tree(url, args)?;
     let Some(entries) = host.tree().list(saltenv, dir)? else { return nothing(json!([])) };
+
     let included = Patterns::read(args, "include_pat")?;
     let excluded = Patterns::read(args, "exclude_pat")?;
     let mut copied = Vec::new();
@@ -146,6 +152,7 @@ fn copy_dir(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes {
         if entry.is_dir && args.flag("include_empty", true)? {
             host.create_dirs(&dest)?;
         }
+
         let is_chosen = (args.filled("include_pat").is_none() || included.matches(&path)?)
             && !excluded.matches(&path)?;
         if !entry.is_dir && is_chosen {
@@ -157,6 +164,7 @@ fn copy_dir(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes {
             )?);
         }
     }
+
     Ok(Value::from(copied).into())
 }
 

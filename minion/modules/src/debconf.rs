@@ -25,6 +25,7 @@ fn set(host: &Host, args: &Args) -> Looked {
     if !host.has_tool("debconf-get-selections") {
         return Found::lacking("The package debconf-utils is not installed".into());
     }
+
     let current =
         host.cached(|| host.output(&host.tool("debconf-get-selections")).map(Selections))?;
     let mut changes = Map::new();
@@ -41,9 +42,11 @@ fn set(host: &Host, args: &Args) -> Looked {
             );
         }
     }
+
     if changes.is_empty() {
         return Found::as_wanted("All specified answers are already set");
     }
+
     let program = host.tool("debconf-set-selections").stdin(input);
     Found::to_be(
         &format!("The configuration of {package}"),
@@ -66,6 +69,7 @@ fn answer(question: &str, given: &Value) -> Result<[String; 3], ArgumentError> {
         "title",
         "error",
     ];
+
     let Some((kind, value)) =
         given["type"].as_str().filter(|kind| TYPES.contains(kind)).zip(given.get("value"))
     else {
@@ -74,6 +78,7 @@ fn answer(question: &str, given: &Value) -> Result<[String; 3], ArgumentError> {
             TYPES.join(", ")
         )));
     };
+
     let value =
         if kind == "boolean" { python::is_true(value).to_string() } else { python::text(value) };
     if value.ends_with('\\') {
@@ -81,5 +86,6 @@ fn answer(question: &str, given: &Value) -> Result<[String; 3], ArgumentError> {
             "the value of {question} ends with a backslash, which debconf cannot take"
         )));
     }
+
     Ok([word("a question", question, "._-+/:")?, kind.into(), line(question, &value)?])
 }

@@ -35,8 +35,10 @@ fn flags(args: &Args) -> Result<String, ArgumentError> {
 
 fn df(host: &Host, flags: &str, columns: [&str; 4]) -> Result<Map, FunctionError> {
     let ran = host.query(&host.tool("df").arg(format!("-Pk{flags}")))?;
+
     // One mount that cannot be reached makes df fail, although it lists the others.
     let output = if ran.stdout.is_empty() { ran.checked()? } else { ran.stdout };
+
     let row = |line: &str| {
         let (front, mount) = line.split_at(line.find(" /")? + 1);
         let words: Vec<&str> = front.split_whitespace().collect();
@@ -70,6 +72,7 @@ fn blkid(host: &Host, args: &Args) -> Outcomes {
     if ran.retcode == 2 {
         return Ok(json!({}).into());
     }
+
     let device = |line: &str| {
         let (device, tags) = line.split_once(": ")?;
         Some((

@@ -38,6 +38,7 @@ fn installed(host: &Host, args: &Args) -> Looked {
     if is_installed(host, args, gem, &name)? {
         return Found::as_wanted("Gem is already installed.");
     }
+
     Found::to_be(&format!("The gem {name}"), "installed", json!({name: "Installed"}), move |host| {
         host.execute(&install)
     })
@@ -50,6 +51,7 @@ fn removed(host: &Host, args: &Args) -> Looked {
     if !is_installed(host, args, gem, &name)? {
         return Found::as_wanted("Gem is not installed.");
     }
+
     Found::to_be(&format!("The gem {name}"), "removed", json!({name: "Removed"}), move |host| {
         host.execute(&uninstall)
     })
@@ -77,6 +79,7 @@ fn gem(host: &Host, args: &Args) -> Result<Program, FunctionError> {
         (None, Some(home)) if user.as_deref() != Some("root") => format!("{home}/.rbenv"),
         (None, _) => "/usr/local/rbenv".into(),
     };
+
     let at = |path: &str| Program::new(host.path(path).to_string_lossy());
     let program = if let Some(gem_bin) = args.filled_line("gem_bin")? {
         Program::new(gem_bin)
@@ -88,5 +91,6 @@ fn gem(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     } else {
         host.tool("gem")
     };
+
     Ok(program.runas(user))
 }

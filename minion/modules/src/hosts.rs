@@ -69,6 +69,7 @@ fn parse(text: &str) -> Vec<Entry> {
             entries.push(Entry { comment: line.into(), ..Entry::default() });
             continue;
         };
+
         let entry = entry(&mut entries, address);
         entry.names.extend(words.map(Into::into));
         entry.comment = format!("{} {}", entry.comment, comment.trim()).trim().into();
@@ -86,6 +87,7 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
         check_address("ip", address)?;
         entry(&mut entries, address);
     }
+
     let mut changes = json!({});
     for Entry { address, names, comment: old_comment } in &mut entries {
         let is_named = addresses.contains(address);
@@ -94,6 +96,7 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
                 names.push(name.clone());
                 changes["added"][&*address] = json!([name]);
             }
+
             if let Some(comment) =
                 comment.as_deref().map(str::trim).filter(|comment| comment != old_comment)
             {
@@ -104,11 +107,13 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
             changes["removed"][&*address] = json!([name]);
         }
     }
+
     let subject = format!("{name} ({})", addresses.join(", "));
     let (state, verb) = if present { ("present", "Added") } else { ("absent", "Removed") };
     if changes == json!({}) {
         return Found::as_wanted(format!("Host {subject} already {state}"));
     }
+
     Found::differs(
         StateResult::new(
             format!("Host {subject} would be {}", verb.to_lowercase()),
@@ -136,6 +141,7 @@ fn only(host: &Host, args: &Args) -> Looked {
     if old == new {
         return Found::as_wanted(format!("IP address {address} already set to \"{new}\""));
     }
+
     let mut own = Entry { address: address.clone(), names, ..Entry::default() }.line();
     let is_about = |line: &str| line.split_whitespace().next() == Some(&address);
     let kept = file_of(

@@ -24,6 +24,7 @@ pub fn interfaces() -> Vec<Interface> {
             return Vec::new();
         }
     };
+
     let mut all: Vec<Interface> = found
         .iter()
         .map(|(name, data)| {

@@ -28,12 +28,14 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
     } else {
         "/etc/modules"
     });
+
     let loaded = host.read_config("/proc/modules")?;
     let old = host.read_config(file)?;
     let (mut new, mut changed, mut programs) = (old.clone(), Vec::new(), Vec::new());
     for name in &names {
         let name = word("a module", name, "_-")?;
         let is_loaded = lists(&loaded, &name) || present && is_built_in(host, &name)?;
+
         let edits = args.flag("persist", false)? && lists(&new, &name) != present;
         if edits {
             new = if present {
@@ -42,15 +44,19 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
                 without(&new, &name, args.flag("comment", true)?)
             };
         }
+
         if is_loaded != present {
             programs.push(host.tool(if present { "modprobe" } else { "rmmod" }).arg(&name));
         }
+
         changed.extend((edits || is_loaded != present).then_some(name));
     }
+
     let verb = if present { "loaded" } else { "removed" };
     if changed.is_empty() {
         return Found::as_wanted(format!("Kernel module {} is already {verb}", names.join(", ")));
     }
+
     let changes = changed.iter().map(|name| (name, verb)).collect();
     Found::to_be(&format!("Kernel module {}", changed.join(", ")), verb, changes, move |host| {
         programs.iter().try_for_each(|program| host.execute(program))?;

@@ -226,6 +226,7 @@ pub fn call(host: &HostMut, call: &Invocation) -> Outcomes {
     let Some(entry) = entry else {
         return Err(FunctionError::Failed(format!("'{}' is not available.", call.function)));
     };
+
     let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
     call_bound(entry, host, args)
 }

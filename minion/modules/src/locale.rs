@@ -32,6 +32,7 @@ fn present(host: &Host, args: &Args) -> Looked {
     if is_compiled(host, &name)? {
         return Found::as_wanted(format!("Locale {name} is already present"));
     }
+
     let changes = json!({"locale": name});
     Found::differs(
         StateResult::new(format!("Locale {name} needs to be generated"), changes.clone()),
@@ -65,6 +66,7 @@ fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
             host.tool("localedef").args(["-i", source, "-f", charmap.unwrap_or(codeset), locale]);
         return host.run(&localedef)?.checked().map(drop);
     }
+
     let supported = host.read_config(SUPPORTED)?;
     let selection = host.read_config(SELECTION)?;
     let Some(entry) = supported.lines().find(|entry| normal(entry) == normal(name)) else {
@@ -72,6 +74,7 @@ fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
             "There is no locale {name}: choose one from {SUPPORTED}"
         )));
     };
+
     let mut lines: Vec<&str> = selection.lines().collect();
     if !lines.contains(&entry) {
         let commented = lines.iter().rposition(|line| line.trim_matches(['#', ' ']) == entry);
@@ -81,6 +84,7 @@ fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
         lines.splice(commented.map_or(lines.len()..lines.len(), |at| at..at + 1), [entry, ""]);
         host.write(SELECTION, file_of(lines), 0o644)?;
     }
+
     // It ends with 0 also where it could not write a locale.
     let said = host.run(&Program { merges_output: true, ..host.tool("locale-gen") })?.checked()?;
     if is_compiled(host, name)? { Ok(()) } else { Err(cannot("generate", name)(said)) }
@@ -102,6 +106,7 @@ fn system(host: &Host, args: &Args) -> Looked {
     if current.last() == Some(&setting) {
         return Found::as_wanted(format!("System locale {name} already set"));
     }
+
     let changes = json!({"locale": name});
     Found::differs(
         StateResult::new(format!("System locale {name} needs to be set"), changes.clone()),

@@ -45,6 +45,7 @@ fn new_form(args: &Args) -> Vec<(String, Invocation)> {
             function: key.split(':').next().unwrap_or(key).into(),
             ..Invocation::default()
         };
+
         for item in args.list(key) {
             match item.as_object() {
                 Some(keywords) => call.keywords.extend(keywords.clone()),
@@ -62,12 +63,14 @@ fn old_form(args: &Args) -> Result<Invocation, ArgumentError> {
     let Some(parameters) = catalog::parameters_of(&call.function) else {
         return Ok(Invocation { keywords: args.keywords().clone(), ..call });
     };
+
     for parameter in parameters {
         let keys = [format!("m_{}", parameter.name), parameter.name.into()];
         let Some((key, value)) = keys.iter().find_map(|key| args.keywords().get_key_value(key))
         else {
             continue;
         };
+
         match parameter.form {
             Form::Required | Form::Optional(_) => {
                 drop(call.keywords.insert(parameter.name.into(), value.clone()))
@@ -82,6 +85,7 @@ fn old_form(args: &Args) -> Result<Invocation, ArgumentError> {
             Form::Keywords => {}
         }
     }
+
     call.keywords.extend(args.mapping("kwargs")?);
     Ok(call)
 }
@@ -107,6 +111,7 @@ fn look(_: &Host, args: &Args) -> Looked {
             },
         );
     }
+
     let names = calls.iter().map(|(_, call)| call.function.as_str()).collect::<Vec<_>>().join(", ");
     Found::unknown(
         StateResult::new(format!("Function {names} to be executed."), json!({"call": names})),
@@ -133,6 +138,7 @@ fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> StateResult {
             Err(failure) => failures.push(failure.to_string()),
         }
     }
+
     let result = Some(failures.is_empty());
     StateResult { result, ..StateResult::new([failures, successes].concat().join(", "), changes) }
 }

@@ -19,6 +19,7 @@ fn describe(interface: &Interface) -> Value {
     let mut entry = Map::new();
     entry.insert("up".into(), json!(interface.up));
     entry.insert("hwaddr".into(), json!(interface.hardware_address));
+
     let mut inet = Vec::new();
     let mut inet6 = Vec::new();
     for (address, prefix) in &interface.addresses {
@@ -31,11 +32,13 @@ fn describe(interface: &Interface) -> Value {
             IpAddr::V6(v6) => inet6.push(json!({"address": v6, "prefixlen": prefix.to_string()})),
         }
     }
+
     for (key, list) in [("inet", inet), ("inet6", inet6)] {
         if !list.is_empty() {
             entry.insert(key.into(), Value::Array(list));
         }
     }
+
     Value::Object(entry)
 }
 

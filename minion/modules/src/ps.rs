@@ -100,11 +100,13 @@ fn matching(host: &Host, args: &Args) -> Result<Vec<u32>, FunctionError> {
     if pattern.is_empty() {
         return Err(ArgumentError("an empty pattern fits every process: name one".into()).into());
     }
+
     let source = if args.flag("pattern_is_regex", false)? {
         pattern.as_str().into()
     } else {
         fancy_regex::escape(&pattern)
     };
+
     let regex = fancy_regex::Regex::new(&source).map_err(cannot("read the pattern", &pattern))?;
     pids(|process| {
         let text = if full { command(process).join(" ") } else { name(process) };
@@ -167,12 +169,14 @@ fn proc_info(host: &Host, args: &Args) -> Outcomes {
         "cmdline": command(process), "username": user(host, process), "status": status(process),
         "create_time": process.start_time(), "memory_info": [process.memory(), process.virtual_memory()],
     });
+
     if let Some(name) = attributes.iter().find(|name| info.get(name).is_none()) {
         return Err(ArgumentError(format!(
             "a process has no attribute {name}: call without attrs to see all"
         ))
         .into());
     }
+
     Ok(if attributes.is_empty() {
         info
     } else {
@@ -191,6 +195,7 @@ fn top(host: &Host, args: &Args) -> Outcomes {
         let earlier_ms = before.process(process.pid()).map_or(0, Process::accumulated_cpu_time);
         std::cmp::Reverse(process.accumulated_cpu_time().saturating_sub(earlier_ms))
     });
+
     let describe = |process: &Process| {
         json!({
             "cmd": command(process), "user": user(host, process), "status": status(process),
@@ -199,6 +204,7 @@ fn top(host: &Host, args: &Args) -> Outcomes {
             "mem": {"rss": process.memory(), "vms": process.virtual_memory()},
         })
     };
+
     Ok(busiest.into_iter().take(count).map(describe).collect::<Value>().into())
 }
 
@@ -208,6 +214,7 @@ fn cpu_percent(host: &Host, args: &Args) -> Outcomes {
         args.seconds("interval")?.unwrap_or_default().max(sysinfo::MINIMUM_CPU_UPDATE_INTERVAL),
     )?;
     system.refresh_cpu_usage();
+
     let each: Value = system.cpus().iter().map(|cpu| tenths(cpu.usage().into())).collect();
     Ok(if args.flag("per_cpu", false)? {
         each
@@ -256,6 +263,7 @@ fn boot_time(host: &Host, args: &Args) -> Outcomes {
 
 fn network_io_counters(_: &Host, args: &Args) -> Outcomes {
     use sysinfo::NetworkData as Data;
+
     let networks = Networks::new_with_refreshed_list().map_err(unreadable)?;
     let only = args.text("interface")?;
     let chosen: Vec<_> = networks

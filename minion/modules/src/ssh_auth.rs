@@ -56,6 +56,7 @@ fn manage(host: &Host, args: &Args) -> Looked {
             ArgumentError("ssh_keys has no value: write [] to remove every key".into()).into()
         );
     }
+
     let listed = args.texts("ssh_keys")?.join(" ");
     let goes = |stored: &Key| listed.split_whitespace().all(|word| word != stored.key);
     look(host, args, &named_keys(host, args, "ssh_keys")?, goes)
@@ -91,6 +92,7 @@ impl Key {
             Some("ed25519") => "ssh-ed25519".into(),
             Some(other) => word("enc", other, "-@.")?,
         };
+
         let unknown = || ArgumentError(format!("enc {enc} is no type of key, as ssh-ed25519 is"));
         let mut key = Self::parse(&text)
             .or_else(|| Self::parse(&format!("{enc} {text}")))
@@ -102,6 +104,7 @@ impl Key {
         if key.comment.is_empty() && !has_source {
             key.comment = args.filled_line("comment")?.unwrap_or_default().trim().into();
         }
+
         Ok(key)
     }
 
@@ -143,6 +146,7 @@ fn named_keys(host: &Host, args: &Args, argument: &str) -> Result<Vec<Key>, Func
             .filter(|line| !line.is_empty() && !line.starts_with('#'))
             .map(Into::into)
             .collect();
+
         if lines.is_empty() {
             return Err(FunctionError::Failed(format!(
                 "No keys detected in {}",
@@ -150,6 +154,7 @@ fn named_keys(host: &Host, args: &Args, argument: &str) -> Result<Vec<Key>, Func
             )));
         }
     }
+
     lines.iter().map(|line| Ok(Key::given(line, args)?)).collect()
 }
 
@@ -160,12 +165,14 @@ fn look(host: &Host, args: &Args, wanted: &[Key], goes: impl Fn(&Key) -> bool) -
         let comment = format!("User {user} does not exist");
         return if wanted.is_empty() { Found::as_wanted(comment) } else { Found::lacking(comment) };
     };
+
     let (mut new, mut changes, mut seen) = (Vec::new(), Map::new(), Vec::new());
     for line in file.read(host)?.split_inclusive(|byte| *byte == b'\n') {
         let Some(stored) = Key::parse(&String::from_utf8_lossy(line)) else {
             new.extend(line);
             continue;
         };
+
         match wanted.iter().find(|key| key.key == stored.key) {
             Some(key) if *key != stored => {
                 new.extend(key.line()?);
@@ -176,16 +183,19 @@ fn look(host: &Host, args: &Args, wanted: &[Key], goes: impl Fn(&Key) -> bool) -
         }
         seen.push(stored.key);
     }
+
     new.extend(new.last().is_some_and(|last| *last != b'\n').then_some(b'\n'));
     for key in wanted.iter().filter(|key| !seen.contains(&key.key)) {
         if changes.insert(key.key.clone(), "New".into()).is_none() {
             new.extend(key.line()?);
         }
     }
+
     let subject = format!("File {}", file.path.display());
     if changes.is_empty() {
         return Found::as_wanted(format!("{subject} is in correct state"));
     }
+
     Found::to_be(&subject, "updated", changes.into(), move |host| file.write(host, &new))
 }
 
@@ -211,9 +221,11 @@ impl KeyFile {
         let (Some(file), mut bytes) = (host.open(&self.path)?, Vec::new()) else {
             return Ok(Vec::new());
         };
+
         file.take(FILE_BYTES_MAX + 1)
             .read_to_end(&mut bytes)
             .map_err(cannot("read", &self.path))?;
+
         if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(cannot("read", &self.path)(format!(
                 "it is larger than {} MiB",
@@ -230,9 +242,11 @@ impl KeyFile {
                 self.home.display()
             )));
         }
+
         if host.symlink_metadata(&self.path)?.is_some() {
             return host.replace(&self.path, &mut content, Permissions::default());
         }
+
         let dir = self.path.parent().unwrap_or(&self.home);
         host.create_dirs(dir.parent().unwrap_or(dir))?;
         host.create_dirs_with(dir, Permissions::mode(0o700).or(self.owner))?;
@@ -240,6 +254,7 @@ impl KeyFile {
         if host.has_tool("restorecon") {
             host.run(&host.tool("restorecon").args([dir, &self.path].map(Path::to_string_lossy)))?;
         }
+
         Ok(())
     }
 }

@@ -54,6 +54,7 @@ impl Key {
         let [names, enc, key, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
             return None;
         };
+
         let salt = names
             .strip_prefix("|1|")
             .and_then(|rest| BASE64_STANDARD.decode(rest.split('|').next()?).ok());
@@ -106,6 +107,7 @@ impl KnownHosts {
         let home = user.as_ref().and_then(|user| host.home(user));
         let path = Path::new(home.as_deref().unwrap_or_default()).join(&config);
         host.check_parents(&path)?;
+
         let text = match &user {
             None if path.is_relative() => {
                 return Err(ArgumentError(format!(
@@ -121,6 +123,7 @@ impl KnownHosts {
                     .runas(user.clone()),
             )?,
         };
+
         Ok(Self { user, config, path, text, hostname })
     }
 
@@ -145,10 +148,12 @@ impl KnownHosts {
         if self.text.contains(char::REPLACEMENT_CHARACTER) {
             return Err(cannot("edit", &self.path)("it is no UTF-8; convert it with iconv"));
         }
+
         let mut text = file_of(self.text.lines().filter_map(|line| {
             if !Key::of(line, &self.hostname).is_some_and(goes) {
                 return Some(line.to_owned());
             }
+
             // Other hosts of the line keep their key.
             let (names, key) = line.trim().split_once(char::is_whitespace)?;
             let others = Vec::from_iter(
@@ -156,6 +161,7 @@ impl KnownHosts {
             );
             (!others.is_empty()).then(|| format!("{} {key}", others.join(",")))
         }));
+
         for Key { enc, key } in new {
             // A salt has to be unique, not secret.
             let salt = blake3::hash(
@@ -169,6 +175,7 @@ impl KnownHosts {
             };
             text += &format!("{name} {enc} {key}\n");
         }
+
         Ok(text)
     }
 
@@ -178,6 +185,7 @@ impl KnownHosts {
             host.create_dirs_with(path.parent().unwrap_or(path), Permissions::mode(0o700))?;
             return host.write(path, text, 0o600);
         }
+
         if self.user.is_some() {
             let replace = Program::new("sh").args(["-c", REPLACE, "sh"]).path_arg(
                 "",
@@ -186,6 +194,7 @@ impl KnownHosts {
             );
             return host.execute(&replace.runas(self.user.clone()).stdin(text));
         }
+
         path.parent().map(|dir| host.create_dirs(dir)).transpose()?;
         host.write(path, text, if path == self.path { 0o644 } else { 0o600 })
     }
@@ -194,6 +203,7 @@ impl KnownHosts {
 fn present(host: &Host, args: &Args) -> Looked {
     let file = KnownHosts::read(host, args)?;
     let hashes = args.flag("hash_known_hosts", true)?;
+
     let stored = file.keys();
     let KnownHosts { hostname, config, .. } = &file;
     let wanted = match (args.filled_line("key")?, args.filled_line("fingerprint")?) {
@@ -206,10 +216,13 @@ fn present(host: &Host, args: &Args) -> Looked {
         // An earlier state may still bring ssh-keyscan: a failure is the act's.
         (None, fingerprint) => scan(host, hostname, fingerprint.as_deref(), args),
     };
+
     if wanted.as_ref().is_ok_and(|wanted| wanted.iter().all(|key| stored.contains(key))) {
         return Found::as_wanted(format!("{hostname} already exists in {config}"));
     }
+
     let changes = json!({"old": file.describe(&stored), "new": file.describe(wanted.as_deref().unwrap_or_default())});
+
     // Salt hashes a given key with `ssh-keygen -H`, which keeps the file as it was before that.
     let keeps_plain = hashes && args.filled("key").is_some();
     let done = format!("{hostname}'s key saved to {config}");
@@ -239,6 +252,7 @@ fn scan(
     for (name, option) in [("port", "-p"), ("enc", "-t"), ("timeout", "-T")] {
         keyscan = keyscan.args(args.filled_line(name)?.map(|value| format!("{option}{value}")));
     }
+
     let shown = host.output(&keyscan.arg(args.required_text("name")?))?;
     let keys = shown.lines().filter_map(|line| Key::of(line, hostname));
     let keys: Vec<Key> =
@@ -248,6 +262,7 @@ fn scan(
             "{hostname} shows no such key: check fingerprint and enc"
         )));
     }
+
     Ok(keys)
 }
 
@@ -258,6 +273,7 @@ fn absent(host: &Host, args: &Args) -> Looked {
     if stored.is_empty() {
         return Found::as_wanted("Host is already absent");
     }
+
     let changes = json!({"old": file.describe(&stored), "new": null});
     let done = format!("Key for {hostname} removed from {config}");
     Found::differs(

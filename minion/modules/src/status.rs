@@ -32,6 +32,7 @@ fn diskusage(_: &Context, args: &Args) -> Outcomes {
             |text: &str| text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
         paths = mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(unescape).collect();
     }
+
     let mut usage = Map::new();
     for path in paths {
         let handle = Resolver::machine().handle(path.as_ref(), LastLink::Follow);
@@ -49,6 +50,7 @@ fn diskusage(_: &Context, args: &Args) -> Outcomes {
             Err(error) => return Err(FunctionError::Failed(format!("{path}: {error}"))),
         }
     }
+
     Ok(Value::Object(usage).into())
 }
 
@@ -95,6 +97,7 @@ fn procs(_: &Context, _: &Args) -> Outcomes {
     let mut pids: Vec<u32> =
         entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok()).collect();
     pids.sort_unstable();
+
     let mut all = Map::new();
     for pid in pids {
         // A process that ended meanwhile has no status.
@@ -108,10 +111,12 @@ fn procs(_: &Context, _: &Args) -> Outcomes {
         if command.is_empty() {
             command = format!("[{}]", field("Name:").unwrap_or_default());
         }
+
         let uid = field("Uid:").unwrap_or_default();
         let user = users.get(&uid).cloned().unwrap_or(uid);
         all.insert(pid.to_string(), json!({"cmd": command, "user": user}));
     }
+
     Ok(Value::Object(all).into())
 }
 
@@ -121,11 +126,13 @@ fn uptime(_: &Context, _: &Args) -> Outcomes {
     let Some(seconds) = seconds else {
         return Err(FunctionError::Failed(format!("/proc/uptime holds {text:?}")));
     };
+
     let stat = read("/proc/stat")?;
     let since = stat
         .lines()
         .find_map(|line| line.strip_prefix("btime "))
         .and_then(|digits| digits.trim().parse().ok());
+
     let since: i64 = since.unwrap_or(0);
     let since_iso =
         jiff::Timestamp::from_second(since).map(|time| time.to_string()).unwrap_or_default();

@@ -40,6 +40,7 @@ impl Service {
             Some(path) => Program::new(path),
             None => host.tool("supervisorctl"),
         };
+
         Ok(Self {
             name: args.word("name", "._-:*@+")?.trim_end_matches('*').into(),
             supervisorctl: program
@@ -75,6 +76,7 @@ fn running(host: &Host, args: &Args) -> Looked {
     let service = Service::read(host, args)?;
     let states = service.states(host)?;
     let subject = format!("Service {}", service.name);
+
     let reread = args
         .flag("update", false)?
         .then(|| host.output(&service.supervisorctl.clone().arg("reread")));
@@ -91,6 +93,7 @@ fn running(host: &Host, args: &Args) -> Looked {
     } else {
         return Found::as_wanted(format!("{subject} is already running"));
     };
+
     Found::to_be(&subject, verb, json!({&service.name: verb}), move |host| {
         if states.is_empty() || is_outdated {
             service.tell(host, "update", service.group())?;
@@ -109,6 +112,7 @@ fn dead(host: &Host, args: &Args) -> Looked {
     {
         return Found::as_wanted(format!("{subject} is not running"));
     }
+
     Found::to_be(&subject, "stopped", json!({&service.name: "stopped"}), move |host| {
         service.tell(host, "stop", &service.name)
     })

@@ -49,6 +49,7 @@ struct Setting {
 impl Setting {
     fn read(args: &Args) -> Result<Self, ArgumentError> {
         let name = args.word("name", "._-/")?;
+
         // As for sysctl(8), the first separator says which of the two is one.
         let is_path = name.chars().find(|c| "./".contains(*c)) == Some('/');
         let path = if is_path { name.clone() } else { swap_separators(&name) };
@@ -57,6 +58,7 @@ impl Setting {
                 "{name} is no name of a kernel setting, as vm.swappiness is"
             )));
         }
+
         let value = line("value", args.text("value")?.unwrap_or_default().trim())?;
         Ok(Self { name, path: Path::new(DIR).join(path), value })
     }
@@ -114,12 +116,14 @@ fn present(host: &Host, args: &Args) -> Looked {
     if is_live && new.lines().eq(old.lines()) {
         return Found::as_wanted(format!("Sysctl value {name} = {value} is already set"));
     }
+
     let done =
         StateResult::new(format!("Updated sysctl value {name} = {value}"), json!({name: value}));
     let foretold = StateResult::new(
         format!("Sysctl option {name} set to be changed to {value}"),
         done.changes.clone(),
     );
+
     Found::differs(foretold, move |host| {
         config.parent().map(|dir| host.create_dirs(dir)).transpose()?;
         host.write(config, new, 0o644)?;

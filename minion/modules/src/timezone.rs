@@ -83,6 +83,7 @@ fn system(host: &Host, args: &Args) -> Looked {
     if changes.is_empty() {
         return Found::as_wanted(format!("Timezone {name} already set"));
     }
+
     Found::differs(StateResult::new(foretold.join(", "), changes.clone()), move |host| {
         sets_zone.then(|| set_zone(host, &name)).transpose()?;
         sets_clock.then(|| set_clock_local(host, false)).transpose()?;
@@ -131,6 +132,7 @@ fn set_clock_local(host: &HostMut, local: bool) -> Result<(), FunctionError> {
             .checked()
             .map(drop);
     }
+
     let old = host.read_config(ADJTIME)?;
     let mut old = old.lines();
     let lines = [

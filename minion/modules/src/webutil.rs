@@ -67,6 +67,7 @@ impl User {
         if self.runas.is_some() {
             return run(&host.path(&self.file));
         }
+
         let copy =
             tempfile::NamedTempFile::new().map_err(cannot("write to", std::env::temp_dir()))?;
         std::fs::write(&copy, host.read(&self.file)?.unwrap_or_default())
@@ -76,6 +77,7 @@ impl User {
         if !host.is_file(&self.file) {
             return host.write(&self.file, edited, 0o666 & !host.umask());
         }
+
         host.at("write", &host.follow(&self.file)?, |place| overwrite(place, &edited))
     }
 }
@@ -90,6 +92,7 @@ fn overwrite(place: &Place<'_>, content: &[u8]) -> std::io::Result<()> {
     if let Err(error) = file.write_all_at(growth, old_len) {
         return file.set_len(old_len).and(Err(error));
     }
+
     file.write_all_at(content, 0)?;
     file.set_len(content.len() as u64)
 }
@@ -98,6 +101,7 @@ fn exists(host: &Host, args: &Args) -> Looked {
     let user = User::read(host, args)?;
     let switches = format!("-i{}", args.text("options")?.unwrap_or_default());
     check_options(std::slice::from_ref(&switches), "imBdsp25C0134678", &[])?;
+
     let password =
         args.line("password")?.ok_or_else(|| ArgumentError("password is missing".into()));
     if user.is_known && !args.flag("force", false)? {
@@ -108,6 +112,7 @@ fn exists(host: &Host, args: &Args) -> Looked {
             return Found::as_wanted("User already known");
         }
     }
+
     let switches =
         if host.is_file(&user.file) { switches } else { switches.replacen('i', "ci", 1) };
     let input = password? + "\n";

@@ -168,6 +168,7 @@ impl fmt::Display for Error {
         if !self.place.file.is_empty() {
             write!(f, "{}: ", self.place)?;
         }
+
         f.write_str(&self.message)?;
         self.via
             .iter()

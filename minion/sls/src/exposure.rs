@@ -50,11 +50,13 @@ pub fn exposed(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
                 );
             }
         }
+
         for sls in renderer.expand(&environment, "*", &Place::default())? {
             let file = renderer.tree().sls(&environment, &sls);
             if let Ok(Some((path, source))) = &file {
                 found.extend(in_path_keys(renderer, path, source));
             }
+
             match file {
                 Ok(Some((path, source))) if path == TOP => {
                     found.extend(in_template(&path, &source, "which SLS"))
@@ -74,6 +76,7 @@ pub fn exposed(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
             }
         }
     }
+
     Ok(found)
 }
 
@@ -136,6 +139,7 @@ fn trusts_grains(renderer: &Renderer, kind: &str, target: &str, depth: usize) ->
 fn in_template(path: &str, source: &str, sls: &str) -> Vec<Exposure> {
     let tags =
         (1..).zip(source.lines()).filter(|(_, text)| text.contains("{%") || text.contains("{{"));
+
     let exposure = |(line, text): (usize, &str)| {
         let mut read =
             text.split("grains").skip(1).filter_map(|rest| words(rest).find(|word| *word != "get"));

@@ -133,6 +133,7 @@ impl Matcher<'_> {
             while words.next_if_eq(&"and").is_some() || words.peek() == Some(&"not") {
                 all &= self.word(words, depth, budget)?;
             }
+
             any |= all;
             if words.next_if_eq(&"or").is_none() {
                 return Ok(any);
@@ -149,6 +150,7 @@ impl Matcher<'_> {
         if depth > DEPTH_MAX {
             return Err(format!("brackets and node groups nest deeper than {DEPTH_MAX}"));
         }
+
         budget.spend(VALUE_STEPS).map_err(too_expensive)?;
         match words.next() {
             None | Some("and" | "or" | ")") => Err("an operator lacks its target".into()),
@@ -165,6 +167,7 @@ impl Matcher<'_> {
                     .split_once('@')
                     .filter(|(prefix, _)| prefix.len() <= 2)
                     .unwrap_or_default();
+
                 match LETTERS
                     .iter()
                     .find_map(|(letter, kind)| Some((kind, prefix.strip_prefix(*letter)?)))
@@ -211,6 +214,7 @@ fn begins_with(
         budget
             .spend(COMPILE_STEPS + (backtracks + pattern.len() + text.len()) as u64)
             .map_err(too_expensive)?;
+
         match RegexBuilder::new(&anchored)
             .backtrack_limit(backtracks)
             .build()
@@ -221,6 +225,7 @@ fn begins_with(
             Err(error) => return Ok(Err(error.to_string())),
         }
     }
+
     Err(format!("the regular expression is too expensive for this text ({cause}): simplify it"))
 }
 
@@ -250,6 +255,7 @@ fn holds(
             } else {
                 vec![value.clone()]
             };
+
             for candidate in candidates {
                 let candidate = text(&candidate).to_lowercase();
                 budget.spend(VALUE_STEPS + candidate.len() as u64).map_err(too_expensive)?;
@@ -257,11 +263,13 @@ fn holds(
                     return Ok(true);
                 }
             }
+
             if is_map && holds(&value, pattern, delimiter, compare, budget)? {
                 return Ok(true);
             }
         }
     }
+
     Ok(false)
 }
 

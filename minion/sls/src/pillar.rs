@@ -102,6 +102,7 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> 
         return Err(Place::default()
             .refuse(format!("the pillar has no environment '{unknown}': see pillar_roots")));
     }
+
     renderer.distrust_minion();
     let strategy = strategy(&renderer.minion().options)?;
     let mut files = Files { renderer, strategy, rendered: HashMap::new() };
@@ -111,6 +112,7 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> 
     for environment in selected.chunk_by_mut(|a, b| a.environment == b.environment) {
         environment.sort_by_key(|wanted| wanted.order);
     }
+
     for wanted in selected {
         if seen.insert((wanted.environment.clone(), wanted.sls.clone())) {
             for sls in renderer.expand(&wanted.environment, &wanted.sls, &wanted.place)? {
@@ -121,6 +123,7 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> 
             }
         }
     }
+
     Ok(pillar)
 }
 
@@ -172,6 +175,7 @@ impl Files<'_> {
             let missing = missing_sls(&wanted.environment, &wanted.sls, &wanted.place);
             return if wanted.ignore_missing { Ok(Merged::empty()) } else { Err(missing) };
         };
+
         let document = Rc::new(document);
         let environment = wanted.environment.clone();
         let source = Source {
@@ -180,11 +184,13 @@ impl Files<'_> {
             document: Rc::clone(&document),
             below: Vec::new(),
         };
+
         let own = Merged { data: own_data(&document)?, sources: vec![source] };
         self.rendered.insert(name.clone(), own.clone());
         if get(&document.data, "include").is_none() {
             return Ok(own);
         }
+
         document.check_includes()?;
         let mut data = Merged::empty();
         let place = document.place(&["include"]);
@@ -200,6 +206,7 @@ impl Files<'_> {
                     "the defaults of an include cannot set '{name}': choose another name"
                 )));
             }
+
             let mut included = self.all(&include, &given)?;
             if let Some(key) =
                 get(&options, "key").filter(|key| key.is_true() && included.data.is_true())
@@ -211,11 +218,14 @@ impl Files<'_> {
                     .iter_mut()
                     .for_each(|source| source.below = [&keys[..], &source.below].concat());
             }
+
             data.add(included.reached_from(&place), self.strategy);
         }
+
         if data.sources.is_empty() {
             return Ok(own);
         }
+
         let includes_win = self.renderer.option("pillar_includes_override_sls").is_true();
         let (mut under, over) = if includes_win {
             (Merged { data: deep_copy(&own.data), ..own }, data)

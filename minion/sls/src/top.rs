@@ -76,6 +76,7 @@ pub(crate) fn select_pillar(renderer: &Renderer, only: Option<&str>) -> Result<V
             )));
         }
     }
+
     match_targets(renderer, merged)
 }
 
@@ -92,6 +93,7 @@ fn merge_tops(
         if merged.contains_key(&home) {
             continue;
         }
+
         for document in documents_of(&home)? {
             for (environment, targets) in document.entries()? {
                 let environment = text(&environment);
@@ -105,6 +107,7 @@ fn merge_tops(
                         .place(&[&environment])
                         .refuse("an environment has to be a map of targets"));
                 }
+
                 for (target, entries) in pairs(&targets) {
                     let place = document.place(&[&environment, &text(&target)]);
                     merged
@@ -115,6 +118,7 @@ fn merge_tops(
             }
         }
     }
+
     Ok(merged)
 }
 
@@ -155,6 +159,7 @@ pub(crate) fn documents(
             documents.extend(renderer.sls(environment, &sls, &Value::UNDEFINED)?);
         }
     }
+
     Ok(documents)
 }
 
@@ -176,6 +181,7 @@ fn matching(
     if !matches {
         return Ok(Vec::new());
     }
+
     let ignore_missing = option(entries, "ignore_missing").is_some_and(|ignore| ignore.is_true());
     let mut wanted = Vec::new();
     for entry in entries {
@@ -184,6 +190,7 @@ fn matching(
             ignore_missing,
             ..model.clone()
         }));
+
         for (key, value) in pairs(entry) {
             if key.as_str() == Some("subfilter") {
                 for (target, entries) in pairs(&value) {
@@ -194,5 +201,6 @@ fn matching(
             }
         }
     }
+
     Ok(wanted)
 }

@@ -69,6 +69,7 @@ pub(crate) fn resolve_include(path: &str, name: &str) -> Option<String> {
     if levels == 0 {
         return Some(name.into());
     }
+
     let mut parts: Vec<&str> = path.split('/').collect();
     parts.truncate(parts.len().checked_sub(levels)?);
     parts.push(rest);

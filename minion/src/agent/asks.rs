@@ -12,6 +12,7 @@ impl Core {
         if planted::is(Planted::MineByWallClock) {
             self.mine.count_from(self.io.clock.wall_unix_micros());
         }
+
         // An asker that was ended meanwhile does not wait for its answer: failing to send one is no
         // error.
         match ask {
@@ -62,6 +63,7 @@ impl Core {
             token.cancel();
             return Ok(Some(pid));
         }
+
         match self.executor.end(jid) {
             Ok(true) => Ok(Some(pid)),
             Ok(false) => Ok(None),

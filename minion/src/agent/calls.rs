@@ -156,16 +156,19 @@ impl Core {
         if now < self.calls.not_before {
             return messages;
         }
+
         if !self.to_accept.is_empty()
             && self.calls.has(|purpose| matches!(purpose, Purpose::Accept(_))) == 0
         {
             let jids: Vec<JobId> = self.to_accept.iter().copied().take(ACCEPT_JOBS_MAX).collect();
             messages.push(self.call(Call::Accept(jids.clone()), Purpose::Accept(jids), now));
         }
+
         self.next_claims(&mut messages, now);
         if let Some((grains, digest)) = self.facts.next_call(ordinal) {
             messages.push(self.call(Call::Facts(grains), Purpose::Facts(digest), now));
         }
+
         self.next_returns(&mut messages, subscribed, now);
         if self.calls.has(|purpose| matches!(purpose, Purpose::Mine(_))) == 0
             && let Some(reports) = self.mine.next_call()
@@ -174,9 +177,11 @@ impl Core {
             let stamps = reports.iter().map(stamp).collect();
             messages.push(self.call(Call::MineReport(reports), Purpose::Mine(stamps), now));
         }
+
         while subscribed && let Some(relayed) = self.calls.next_relayed() {
             messages.push(self.call(relayed.call.clone(), Purpose::Relayed(relayed), now));
         }
+
         messages
     }
 
@@ -233,6 +238,7 @@ impl Core {
                     Loaded::Unreadable
                 })
             };
+
             let Some((parts, flight)) = delivery.next_call(self.calls.credit.room(), load) else {
                 if subscribed && self.delivery.is_short() {
                     let bytes = self.waiting_bytes();
@@ -242,6 +248,7 @@ impl Core {
                 }
                 return;
             };
+
             fault_point!("outbox.send.before");
             let charge = self.calls.credit.charge(flight.bytes);
             messages.push(self.call(Call::Return(parts), Purpose::Return(flight, charge), now));
@@ -252,6 +259,7 @@ impl Core {
     fn waiting_bytes(&self) -> u64 {
         let bytes = self.outbox.bytes().saturating_add(self.delivery.memory_bytes() as u64);
         let parts = self.delivery.len() as u64 + bytes / RETURN_PART_BYTES_MAX as u64;
+
         let under_way = self.calls.on_the_way.values().filter_map(|call| match &call.purpose {
             Purpose::Return(flight, _) => Some(flight.bytes as u64),
             Purpose::Accept(_)
@@ -287,6 +295,7 @@ impl Core {
         for call in std::mem::take(&mut self.calls.on_the_way).into_values().rev() {
             self.handle_unanswered(call.purpose);
         }
+
         (self.calls.not_before, self.calls.refusals, self.calls.refused) =
             (Duration::ZERO, 0, None);
         self.calls.credit = Credit::default();
@@ -312,6 +321,7 @@ impl Core {
             .filter(|(_, call)| now >= call.expires)
             .map(|(sequence, _)| *sequence)
             .collect();
+
         for sequence in over {
             if let Some(call) = self.calls.on_the_way.remove(&sequence) {
                 self.handle_unanswered(call.purpose);
@@ -321,6 +331,7 @@ impl Core {
                 self.calls.refused = Some((call.expires.saturating_sub(CALL_DEADLINE), now));
             }
         }
+
         self.calls.relayed.poll(now);
     }
 
@@ -348,8 +359,10 @@ impl Core {
             self.calls.refused =
                 Some((now, now + REFUSED_PATIENCE + jittered(REFUSED_PATIENCE / 2, random)));
         }
+
         let most = WAIT_FIRST.saturating_mul(1 << self.calls.refusals.min(10)).min(WAIT_MAX);
         let random = u64::from_be_bytes(draw(self.io.entropy.as_ref()));
+
         // Never at once: an answer that refuses at once would be asked for in a tight loop.
         let own = WAIT_FIRST / 2 + jittered(most, random);
         self.calls.not_before = now + asked.map_or(own, |asked| asked.max(own));
@@ -366,6 +379,7 @@ impl Core {
         let Some(OnTheWay { purpose, .. }) = self.calls.on_the_way.remove(&sequence) else {
             return;
         };
+
         match result {
             Ok(answer) => {
                 (self.calls.refusals, self.calls.refused) = (0, None);

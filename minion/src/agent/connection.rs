@@ -99,6 +99,7 @@ impl Connection {
         let (tell, broken) = oneshot::channel();
         let token = CancellationToken::new();
         tasks.spawn(write(session.sender, queue, tell, token.clone()));
+
         Self {
             address,
             certificate: session.certificate,
@@ -221,6 +222,7 @@ impl Connection {
         if self.session_delivery {
             self.vitals.waive_keepalive();
         }
+
         loop {
             if let Some(event) = self.step().await {
                 return event;
@@ -238,6 +240,7 @@ impl Connection {
                 FanoutState::Open(subscriber) => Ok(subscriber.recv().await),
             }
         };
+
         let event = tokio::select! {
             biased;
             cause = &mut self.broken => Event::Lost(cause.unwrap_or_else(|_| "the sending task is gone".into())),
@@ -264,6 +267,7 @@ impl Connection {
                 }
             },
         };
+
         Some(event)
     }
 }
@@ -290,6 +294,7 @@ async fn write(
         }
         None
     };
+
     tokio::select! {
         biased;
         () = token.cancelled() => {}

@@ -144,10 +144,12 @@ impl Core {
         if config.masters.is_empty() {
             return Err(StartError::NoMaster);
         }
+
         let dir = Directory::open(io.disk.clone(), &config.data_dir)?;
         let identity = dir.identity(io.entropy.as_ref())?;
         let (mut born, just_born) = dir.born(io.clock.as_ref(), io.entropy.as_ref())?;
         let (mut journal, ledger, health) = Journal::open(io.disk.clone(), dir.journal())?;
+
         let mut trust = Trust::new(pinned);
         if let Some(kept) = dir.master_list()? {
             // One that was kept under another pin is not ours any more: the configuration decides.
@@ -155,8 +157,10 @@ impl Core {
                 tracing::warn!(%error, "the master list on disk is not used");
             }
         }
+
         let mut rules = Rules::new(trust, ledger);
         rules.salt = config.states.salt.clone();
+
         if health == Health::Damaged || (health == Health::New && !just_born) {
             tracing::error!(
                 "the journal is damaged or gone; jobs opened before the next keepalive are not run"
@@ -165,15 +169,18 @@ impl Core {
             let entries = rules.handle_journal_lost();
             journal.append(&entries, rules.ledger())?;
         }
+
         let home = Home { region: config.region.clone(), zone: config.zone.clone() };
         let mut candidates = Candidates::new(config.id.clone(), home, &config.masters);
         candidates.handle_master_list(rules.trust.masters());
+
         match dir.record(ROUTES_FILE).map(Option::unwrap_or_default) {
             Ok(routes) => candidates.restore_routes(routes),
             Err(error) => {
                 tracing::warn!(%error, "the saved addresses of masters are not used; they are learned again")
             }
         }
+
         let (asks, asks_inlet) = mpsc::channel(64);
         let (ended, ended_inlet) = mpsc::unbounded_channel();
         let mine_functions = Arc::new(config.mine_functions.clone());
@@ -219,6 +226,7 @@ impl Core {
             candidates,
             ended,
         };
+
         core.recover()?;
         Ok((core, Inlets { asks: asks_inlet, ended: ended_inlet }))
     }
@@ -233,17 +241,20 @@ impl Core {
                 self.delivery.add(jid, Source::Disk);
             }
         }
+
         let open: Vec<JobId> = self.rules.ledger().open_jobs().map(|(jid, _, _)| jid).collect();
         for jid in open {
             self.to_accept.insert(jid);
             if self.delivery.contains(jid) {
                 continue;
             }
+
             let running =
                 Running { work: self.executor.started(jid), adopted: true, ..Running::default() };
             self.running.insert(jid, running);
             self.look_after(jid);
         }
+
         self.to_claim = self
             .rules
             .ledger()
@@ -283,10 +294,12 @@ impl Core {
         if let Some(Trouble { text, refuses_jobs: true }) = self.check_dir() {
             return Room { refuse: Some(text) };
         }
+
         let config = &self.config;
         let waiting = self.outbox.bytes();
         let oldest = self.rules.ledger().open_jobs().find(|(jid, _, _)| self.outbox.contains(*jid));
         let age = oldest.map_or(Duration::ZERO, |(_, opened, _)| self.rules.time().since(opened));
+
         // A claimed job starts without another check, so it counts from its offer on.
         let running = self.running.len() + self.to_claim.len();
         let refuse = if waiting >= config.outbox_bytes_max {
@@ -308,6 +321,7 @@ impl Core {
         } else {
             None
         };
+
         Room { refuse }
     }
 
@@ -320,6 +334,7 @@ impl Core {
             Some(text) => tracing::error!("{}: {text}", self.config.id),
             None => tracing::info!("the data directory can be written again"),
         }
+
         self.report.trouble = text;
         trouble
     }
@@ -383,6 +398,7 @@ impl Core {
         let work = Work::of(job, &self.config.id, self.config.output_bytes_max);
         let trace = job.trace.as_ref().map(|trace| trace.trace());
         tracing::info!(jid = %job.jid, function = %job.function, user = %job.user, trace, "starts a job");
+
         let context = self.context();
         let host = Some((context.grains.clone(), self.config.states.clone()));
         match self.executor.start(Work { host, ..work.clone() }, context, self.ended.clone()) {
@@ -408,6 +424,7 @@ impl Core {
         let running =
             Running { work: Some(work), token: Some(token.clone()), ..Running::default() };
         self.running.insert(jid, running);
+
         self.work.push(
             async move {
                 tokio::select! {
@@ -428,6 +445,7 @@ impl Core {
             self.answer_from_memory(jid, &crate::rules::refused(text));
             return;
         }
+
         let call = job.invocation();
         let inside = catalog::runner_of(&call.function) == Some(Runner::Agent);
         let outcome = if inside {
@@ -472,6 +490,7 @@ impl Core {
         {
             tracing::warn!(%error, "the addresses of masters could not be saved");
         }
+
         if self.running.values().any(|running| running.adopted) && now >= self.next_look {
             self.next_look = now + ADOPTED_POLL;
             let adopted = self.running.iter().filter(|(_, running)| running.adopted);
@@ -479,6 +498,7 @@ impl Core {
                 self.look_after(jid);
             }
         }
+
         if self.next_progress.is_some_and(|due| now >= due) {
             let progress =
                 self.state_runs().find_map(|jid| Some((jid, self.executor.progress(jid)?)));

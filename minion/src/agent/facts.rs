@@ -47,6 +47,7 @@ impl Facts {
         let current = Arc::new(grains::merged(&id, &host, &configured, &set));
         let digest = grains::digest(&current);
         let confirmed = false;
+
         let in_flight = false;
         let refused = None;
         let waiters = Vec::new();
@@ -100,6 +101,7 @@ impl Facts {
             Some(value) => drop(set.insert(key.to_owned(), value)),
             None => drop(set.shift_remove(key)),
         }
+
         let merged = grains::merged(&self.id, &self.host, &self.configured, &set);
         let len = facts_len(&merged);
         let kept = if len > FACTS_BYTES_MAX {
@@ -112,6 +114,7 @@ impl Facts {
             let _ = waiter.send(Err(error));
             return;
         }
+
         self.set = set;
         self.merge();
         self.waiters.push(waiter);
@@ -131,6 +134,7 @@ impl Facts {
         if self.in_flight || self.refused == Some(self.digest) {
             return None;
         }
+
         let len = facts_len(&self.current);
         if len > FACTS_BYTES_MAX {
             self.handle_invalid(
@@ -139,6 +143,7 @@ impl Facts {
             );
             return None;
         }
+
         self.in_flight = true;
         Some(((*self.current).clone(), self.digest))
     }

@@ -227,10 +227,12 @@ impl Core {
                 if self.rules.trust.generation() != generation {
                     self.facts.handle_generation();
                 }
+
                 let masters = self.rules.trust.masters();
                 self.candidates.handle_master_list(masters);
             }
         }
+
         self.admit(connection, now)
     }
 
@@ -266,6 +268,7 @@ impl Core {
         let before = self.standing.replace(standing);
         let fingerprint = self.identity.public_key().fingerprint();
         let id = &self.config.id;
+
         let ordinal = match standing {
             KeyStatus::Accepted { ordinal } => Some(ordinal),
             KeyStatus::Pending
@@ -274,10 +277,12 @@ impl Core {
             | KeyStatus::Cloned
             | KeyStatus::Deleted => None,
         };
+
         self.rules.handle_ordinal(ordinal);
         if before == Some(standing) {
             return Fate::Stay;
         }
+
         match standing {
             KeyStatus::Accepted { ordinal } => {
                 tracing::info!(%ordinal, "the key of {id} is accepted")
@@ -297,6 +302,7 @@ impl Core {
                 tracing::warn!(%fingerprint, "the key of {id} was deleted; enrolling again")
             }
         }
+
         Fate::Stay
     }
 
@@ -326,6 +332,7 @@ impl Core {
             self.refusals.count("keepalive_of_other_cluster", now);
             return Fate::Leave(format!("its keepalive is of cluster {}", keepalive.cluster));
         }
+
         let generation = self.rules.trust.generation();
         if keepalive.master_list.0 < generation {
             self.refusals.count("keepalive_of_old_generation", now);
@@ -334,6 +341,7 @@ impl Core {
                 keepalive.master_list.0
             ));
         }
+
         connection.vitals.handle_keepalive(keepalive, now);
         let actions = self.rules.handle_time(keepalive.time);
         self.perform(actions);

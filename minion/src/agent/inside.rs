@@ -110,12 +110,14 @@ async fn evaluate(
             entry.function
         )));
     }
+
     let call = Invocation {
         function: entry.function.clone(),
         arguments: entry.arguments.clone(),
         keywords: entry.keywords.clone(),
     };
     let outcome = loop_handle.executor.call(context.clone(), call).await;
+
     // Other hosts would write the mask into their configuration.
     if outcome.success && outcome.value.to_string().contains(saltern_wire::pillar::MASK) {
         return Err(FunctionError::Failed(format!(
@@ -124,6 +126,7 @@ async fn evaluate(
             entry.function
         )));
     }
+
     if outcome.success {
         Ok(match &entry.readers {
             Some(readers) => mine::restrict(outcome.value, readers),
@@ -197,10 +200,12 @@ async fn mine_update(loop_handle: &LoopHandle, context: &Context, args: &Args) -
         let gone: Vec<(String, Option<Value>)> = gone.map(|name| (name, None)).collect();
         values.extend(gone);
     }
+
     let reported = report(loop_handle, values).await?;
     if failures.is_empty() {
         return Ok(reported);
     }
+
     Err(FunctionError::Failed(format!(
         "These mine functions failed and keep their former values:\n{}",
         failures.join("\n")
@@ -219,6 +224,7 @@ async fn mine_flush(loop_handle: &LoopHandle) -> Outcomes {
 async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
     let expression = args.required_text("tgt")?;
     let function = args.required_text("fun")?;
+
     let named = args.text("tgt_type")?;
     let kind =
         named.as_deref().map_or(Some(TargetKind::Glob), TargetKind::named).ok_or_else(|| {
@@ -227,12 +233,14 @@ async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
                 named.unwrap_or_default()
             ))
         })?;
+
     let call = Call::MineGet { target: Target { kind, expression }, function };
     let Answer::Mine(entries) =
         loop_handle.ask(|reply| Ask::Master(call, reply)).await?.map_err(FunctionError::Failed)?
     else {
         return Err(FunctionError::Failed("the master gave an answer to another question".into()));
     };
+
     let values: Map =
         entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect();
     Ok(Value::Object(values).into())
@@ -247,6 +255,7 @@ fn mine_valid(loop_handle: &LoopHandle) -> Value {
         );
         (entry.name.clone(), Value::Object(described))
     };
+
     let known = |entry: &&MineFunction| is_available_for_mine(&entry.function);
     Value::Object(loop_handle.mine_functions.iter().filter(known).map(entry).collect())
 }
@@ -257,6 +266,7 @@ fn describe(work: &Work) -> Value {
     if !work.keywords.is_empty() {
         arguments.push(Value::Object(work.keywords.clone()));
     }
+
     json!({
         "jid": work.jid,
         "fun": work.function,
@@ -305,6 +315,7 @@ async fn set_grain(loop_handle: &LoopHandle, args: &Args, set: bool) -> Outcomes
     if key.is_empty() || crate::grains::FIXED.contains(&key.as_str()) {
         return Err(ArgumentError(format!("the grain {key:?} cannot be set")).into());
     }
+
     let value = if set { Some(args.get("val").cloned().unwrap_or_default()) } else { None };
     loop_handle
         .ask(|reply| Ask::SetGrain(key.clone(), value.clone(), reply))
@@ -330,6 +341,7 @@ mod tests {
         let executor = InProcess::new(Arc::new(SystemDisk), "unused".into(), Map::new());
         let loop_handle =
             LoopHandle { asks, executor: Arc::new(executor), mine_functions: Arc::default() };
+
         let context = Context {
             id: "web-1".parse().expect("a minion id"),
             job: None,

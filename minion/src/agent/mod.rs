@@ -145,6 +145,7 @@ impl Agent {
             running: core.running.len(),
             waiting: core.delivery.len(),
         });
+
         let loop_handle = core.loop_handle.clone();
         let token = CancellationToken::new();
         let tasks = TaskTracker::new();

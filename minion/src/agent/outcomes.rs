@@ -69,12 +69,14 @@ impl Core {
             self.put(jid, *outcome);
             return;
         }
+
         // A job with an outcome is over, even if its lock is still held. One without is looked at
         // in this order: living first, outcome second, because a supervisor writes the outcome and
         // dies, never the other way round.
         if self.notice(jid) {
             return;
         }
+
         match self.executor.is_living(jid) {
             Ok(true) => {}
             Ok(false) if self.notice(jid) => {}
@@ -121,12 +123,14 @@ impl Core {
                 return;
             }
         }
+
         let function = match self.rules.ledger().get(jid) {
             Some(Known::Accepted { function, .. } | Known::Claimed { function, .. }) => {
                 function.clone()
             }
             Some(Known::Refused { .. } | Known::Settled { .. }) | None => "the function".into(),
         };
+
         tracing::warn!(%jid, function, "a job was interrupted by a crash");
         self.put(jid, interrupted(&function));
     }
@@ -151,6 +155,7 @@ impl Core {
             }
             self.settling.entries.clear();
         }
+
         for settled in std::mem::take(&mut self.settling.waiting) {
             if let Err(error) = self.let_go(&settled) {
                 self.complain("outbox_unwritable", &error);
@@ -179,13 +184,16 @@ impl Core {
                 tracing::error!(%jid, reason, "the masters refuse an outcome; it is kept aside");
             }
         }
+
         let jid = jid_of(settled);
+
         // Only journalled jobs have marks; looking for those of a pure one would cost two syncs.
         if matches!(self.rules.ledger().get(jid), Some(Known::Settled { .. }))
             && let Err(error) = self.dir.forget_job(jid)
         {
             tracing::warn!(%jid, %error, "the marker files of a job could not be removed");
         }
+
         Ok(())
     }
 }

@@ -102,6 +102,7 @@ pub(super) async fn run(
         credit_standby: None,
         attempts: 0,
     };
+
     let mut now = this.core.io.clock.monotonic();
     loop {
         now = this.note_time(now);
@@ -110,6 +111,7 @@ pub(super) async fn run(
         let wait = this.deadline(now).saturating_sub(now).min(TICK_MAX);
         let wake = this.wake(&mut inlets, &token, wait).await;
         now = this.note_time(now + wait);
+
         match wake {
             Wake::Stop => break,
             Wake::Clock => {}
@@ -122,9 +124,11 @@ pub(super) async fn run(
             Wake::Done(done) => this.core.handle_done(done),
         }
     }
+
     if let Err(error) = this.core.journal.rewrite(this.core.rules.ledger()) {
         tracing::warn!(%error, "the journal could not be compacted");
     }
+
     tracing::info!(running = this.core.running.len(), "stopped; supervised jobs go on");
 }
 
@@ -155,6 +159,7 @@ impl Loop {
                 Phase::Attached(connection) => Wake::Connection(connection.next().await),
             }
         };
+
         let work = &mut self.core.work;
         let standby = &mut self.standby;
         tokio::select! {
@@ -177,6 +182,7 @@ impl Loop {
             connection.vitals.handle_fanout_heard(now);
             self.handle_congestion(now);
         }
+
         self.core.poll(now);
         self.core.poll_calls(now);
         if let Phase::Away { at } = self.phase
@@ -184,6 +190,7 @@ impl Loop {
         {
             self.dial(now);
         }
+
         if let Phase::Attached(connection) = &mut self.phase {
             let mut leave = None;
             let mut useless = None;
@@ -197,6 +204,7 @@ impl Loop {
             if let Some(question) = self.core.ask_newest(false, now) {
                 connection.send(question);
             }
+
             if connection.admit_by.is_none() && !self.core.holds_newest(now) {
                 leave = Some(
                     "no majority of the masters has confirmed the master list within \
@@ -204,6 +212,7 @@ impl Loop {
                         .to_owned(),
                 );
             }
+
             match connection.vitals.poll(now) {
                 Pulse::Fine => {}
                 Pulse::Ping(sequence) => {
@@ -220,10 +229,12 @@ impl Loop {
                         Some(format!("no quorum for {} s, another may have one", since.as_secs()));
                 }
             }
+
             if let Some(since) = self.core.poll_refused(now) {
                 useless =
                     Some(format!("it has taken no call for {} s, another may", since.as_secs()));
             }
+
             if let Some(reason) = useless {
                 // One that says that it has a quorum is better than one that is only not known to
                 // have none.
@@ -232,6 +243,7 @@ impl Loop {
                     (why, leave) = (MoveReason::Useless, Some(reason));
                 }
             }
+
             if leave.is_none() && connection.admit_by.is_none() {
                 connection.report(&self.core.report);
                 for message in self.core.next_calls(self.subscribed, now) {
@@ -240,10 +252,12 @@ impl Loop {
                     }
                 }
             }
+
             if let Some(reason) = leave {
                 self.leave(&reason, None, why, now);
             }
         }
+
         self.poll_standby(now);
     }
 
@@ -258,6 +272,7 @@ impl Loop {
                 }))
             }
         };
+
         let deadlines =
             [master, self.deadline_standby(), self.core.deadline(), self.core.calls.deadline(now)];
         deadlines.into_iter().flatten().min().unwrap_or(now + TICK_MAX)
@@ -273,6 +288,7 @@ impl Loop {
             self.phase = Phase::Away { at: choice.at.max(self.pause_until) };
             return;
         }
+
         self.attempts += 1;
         let attempt = dialling(&mut self.core, &choice.address);
         self.phase = Phase::Dialling { address: choice.address, attempt };
@@ -285,6 +301,7 @@ impl Loop {
         else {
             return;
         };
+
         match result {
             Err(Missed::Slot(slot)) => {
                 tracing::info!(master = %address, wait_ms = slot.wait_ms, "the master has a queue");
@@ -305,6 +322,7 @@ impl Loop {
                 if let Some(question) = self.core.ask_newest(true, now) {
                     connection.send(question);
                 }
+
                 let master = connection.certificate.master;
                 let name = &connection.certificate.name;
                 tracing::info!(%master, name, address = %connection.address, "attached");
@@ -339,6 +357,7 @@ impl Loop {
             }
             Event::Lost(cause) => Fate::Leave(cause),
         };
+
         if let Phase::Attached(connection) = &self.phase {
             self.core.frames_refused.handle_current(connection.frames_refused());
         }
@@ -348,6 +367,7 @@ impl Loop {
         if is_master_list {
             self.review_standby(now);
         }
+
         match fate {
             Fate::Stay => {}
             Fate::Leave(reason) => self.leave(&reason, None, MoveReason::Lost, now),
@@ -383,6 +403,7 @@ impl Loop {
         else {
             return;
         };
+
         self.subscribed = false;
         let lived = now.saturating_sub(connection.vitals.attached());
         let master = connection.certificate.master;
@@ -393,6 +414,7 @@ impl Loop {
         let window = connection.vitals.window();
         drop(connection);
         self.core.handle_session_over();
+
         match self.core.standing {
             // The truth has spoken: asking every other master at once would change nothing.
             Some(KeyStatus::Rejected | KeyStatus::Denied | KeyStatus::Cloned) => {
@@ -402,6 +424,7 @@ impl Loop {
             Some(KeyStatus::Pending | KeyStatus::Deleted) | None => self.standby = Standby::none(),
             Some(KeyStatus::Accepted { .. }) => {}
         }
+
         match retry_after {
             None => self.fail(&address, lived, now),
             Some(retry_after) => {
@@ -409,6 +432,7 @@ impl Loop {
                 self.core.candidates.handle_bye(&address, retry_after, lived, now, random);
             }
         }
+
         self.stay = false;
         if !self.promote(why, now) {
             self.moved = Some(why);
@@ -444,6 +468,7 @@ impl Loop {
             }
             Phase::Attached(_) | Phase::Away { .. } | Phase::Dialling { .. } => None,
         };
+
         let now = Status {
             fingerprint: status.borrow().fingerprint,
             attached,
@@ -454,6 +479,7 @@ impl Loop {
             running: self.core.running.len(),
             waiting: self.core.delivery.len(),
         };
+
         status.send_if_modified(|before| {
             let changed = *before != now;
             *before = now;
@@ -481,6 +507,7 @@ pub(super) fn dialling(
         expectation: core.rules.trust.expectation(),
     };
     let ticket = core.candidates.take_ticket(address);
+
     let io = core.io.clone();
     let timeout = core.config.dial_timeout;
     let address = address.clone();
@@ -494,6 +521,7 @@ pub(super) fn dialling(
                 )));
             }
         };
+
         // The master has answered and may be busy with a whole fleet: starting over costs both
         // sides more than waiting.
         let session =
@@ -504,5 +532,6 @@ pub(super) fn dialling(
             error => Missed::failed(error),
         })
     };
+
     attempt.boxed()
 }

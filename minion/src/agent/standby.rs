@@ -101,6 +101,7 @@ impl Loop {
         if let Phase::Attached(connection) = &mut self.phase {
             connection.vitals.set_hasty(hasty);
         }
+
         if let Standby::Expected { wanted, reason, at, by } = &self.standby
             && now >= *at
         {
@@ -108,6 +109,7 @@ impl Loop {
             let purpose = Purpose::Takeover { reason: *reason, by: *by };
             return self.dial_standby(wanted, purpose);
         }
+
         let Some(primary) = self.ready_primary() else {
             match &self.standby {
                 // Drop a standby whose primary session is gone.
@@ -121,6 +123,7 @@ impl Loop {
             }
             return;
         };
+
         match &mut self.standby {
             Standby::Waiting { at: None } => {
                 let delay = self.core.standby_delay();
@@ -158,6 +161,7 @@ impl Loop {
         if connection.vitals.poll_stable(now) {
             self.core.candidates.handle_stable(&connection.address);
         }
+
         let mut over = None;
         match connection.vitals.poll(now) {
             Pulse::Fine => {}
@@ -169,6 +173,7 @@ impl Loop {
             Pulse::Gone(reason) => over = Some(reason),
             Pulse::NoQuorum(since) => over = Some(format!("no quorum for {} s", since.as_secs())),
         }
+
         match (purpose, primary) {
             (Purpose::Takeover { by, .. }, _) if now >= *by => {
                 over = Some("it did not take over in time".to_owned())
@@ -193,6 +198,7 @@ impl Loop {
             }
             (Purpose::Takeover { .. } | Purpose::Standby { .. }, _) => {}
         }
+
         if let Some(reason) = over {
             self.leave_standby(&reason, Duration::ZERO, now);
         }
@@ -205,6 +211,7 @@ impl Loop {
         {
             return self.leave_standby(REMOVED, Duration::ZERO, now);
         }
+
         match &mut self.standby {
             Standby::Open { review, .. } => *review = now + self.core.standby_delay(),
             Standby::Waiting { at: at @ Some(_) } => *at = None,
@@ -254,6 +261,7 @@ impl Loop {
         };
         let Phase::Attached(primary) = &self.phase else { return };
         let primary = primary.certificate.master;
+
         let session = match result {
             Ok(session) => session,
             Err(Missed::Slot(slot)) => {
@@ -279,6 +287,7 @@ impl Loop {
                 };
             }
         };
+
         let master = session.certificate.master;
         let patience = self.core.patience();
         let patience = if matches!(purpose, Purpose::Standby { .. }) {
@@ -289,6 +298,7 @@ impl Loop {
         let mut connection =
             Connection::new(session, wanted.address.clone(), patience, now, &self.tasks);
         self.core.handle_session(&mut connection, now);
+
         let mut purpose = purpose;
         if master != wanted.master {
             let is_leaving = matches!(purpose, Purpose::Takeover { .. });
@@ -307,6 +317,7 @@ impl Loop {
                         now,
                         random,
                     );
+
                     if let Purpose::Standby { preferred } = &mut purpose {
                         // The next review finds out whether this master is better than the primary
                         // one, too.
@@ -315,10 +326,12 @@ impl Loop {
                 }
             }
         }
+
         if master == primary || connection.admit_by.is_some() {
             tracing::warn!(%master, address = %wanted.address, "another master answers there than the master list says");
             return self.refuse_standby(wanted.master, REVIEW_EVERY, now);
         }
+
         let role = match purpose {
             Purpose::Standby { preferred } => SessionRole::Standby { primary, preferred },
             Purpose::Takeover { reason, .. } => SessionRole::Primary { moved: Some(reason) },
@@ -358,6 +371,7 @@ impl Loop {
             Purpose::Standby { .. } => None,
         };
         let is_master_list = matches!(&event, Event::Session(message) if matches!(**message, ToMinion::MasterList(_)));
+
         let fate = match event {
             Event::Session(message) => match *message {
                 ToMinion::Promote { peer, slot_ms } => {
@@ -415,12 +429,14 @@ impl Loop {
             Event::Broadcast(_) => Fate::Stay,
             Event::Lost(cause) => Fate::Leave(cause),
         };
+
         match fate {
             Fate::Stay => {}
             Fate::Leave(reason) => self.leave_standby(&reason, Duration::ZERO, now),
             Fate::Bye(reason, retry_after) => self.leave_standby(&reason, retry_after, now),
             Fate::Move(wish) => self.handle_wish_of_standby(wish, now),
         }
+
         if is_master_list {
             self.review_primary(now);
         }
@@ -443,6 +459,7 @@ impl Loop {
         else {
             return;
         };
+
         let own = connection.certificate.master;
         let welcome = *preferred || wish.reason != MoveReason::Failback;
         if *accepted && welcome && wish.to.is_none_or(|to| to == own) {
@@ -466,6 +483,7 @@ impl Loop {
         if wish.to == Some(primary) {
             return;
         }
+
         if let Standby::Open { connection, purpose, accepted: true, .. } = &self.standby
             && wish.to.is_none_or(|to| to == connection.certificate.master)
         {
@@ -474,6 +492,7 @@ impl Loop {
             }
             return;
         }
+
         if let Standby::Expected { wanted, reason, by, .. } = &mut self.standby
             && wish.to.is_none_or(|to| to == wanted.master)
         {
@@ -481,6 +500,7 @@ impl Loop {
             (*reason, *by) = (wish.reason, wish.by);
             return;
         }
+
         let candidates = &self.core.candidates;
         let wanted = match wish.to {
             Some(master) => candidates.require(master),
@@ -488,6 +508,7 @@ impl Loop {
                 candidates.standby(primary, false, now).or_else(|| candidates.elsewhere(primary))
             }
         };
+
         match wanted {
             Some(wanted) => {
                 self.dial_standby(wanted, Purpose::Takeover { reason: wish.reason, by: wish.by })
@@ -505,7 +526,9 @@ impl Loop {
         else {
             return;
         };
+
         tracing::info!(master = %connection.certificate.master, reason = reason.name(), "moved");
+
         // Sent by a person, it stays where it was sent until it has to leave.
         self.stay = reason == MoveReason::Asked;
         self.subscribed = true;
@@ -513,6 +536,7 @@ impl Loop {
         if let Some(bytes) = self.credit_standby.take() {
             self.core.handle_credit(bytes);
         }
+
         self.standby = Standby::Waiting { at: Some(now + self.core.standby_delay()) };
     }
 
@@ -522,12 +546,14 @@ impl Loop {
         if self.standby.ready().is_none() || !self.core.holds_newest(now) {
             return false;
         }
+
         let patience = self.core.patience();
         let Standby::Open { mut connection, purpose, .. } =
             std::mem::replace(&mut self.standby, Standby::none())
         else {
             return false;
         };
+
         // One that is taking over has heard it, and is on its way to its fan-out.
         if matches!(purpose, Purpose::Standby { .. }) {
             connection.vitals.handle_promoted(patience, now);
@@ -535,12 +561,14 @@ impl Loop {
                 return false;
             }
         }
+
         tracing::info!(master = %connection.certificate.master, reason = reason.name(), "works through its second session");
         self.subscribed = false;
         self.stay = false;
         if let Some(bytes) = self.credit_standby.take() {
             self.core.handle_credit(bytes);
         }
+
         self.phase = Phase::Attached(connection);
         true
     }

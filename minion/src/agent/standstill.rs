@@ -33,6 +33,7 @@ impl Standstill {
         if late < NOTICED {
             return None;
         }
+
         // One behind the other: what lay there before lies there still.
         let lasted = if now < self.until { self.lasted + late } else { late };
         *self = Self { lasted, until: now + DRAINED };

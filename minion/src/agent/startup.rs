@@ -22,6 +22,7 @@ impl Core {
                 &value.as_str().map_or_else(|| value.to_string(), str::to_owned),
             ))
         };
+
         let secrets = settings
             .enrolment_token
             .iter()

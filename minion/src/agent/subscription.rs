@@ -79,6 +79,7 @@ impl Subscription {
         if let Some(key) = newest_key {
             self.grant.key = key;
         }
+
         self.failures = self.failures.saturating_add(1);
 
         let address = &self.grant.address;

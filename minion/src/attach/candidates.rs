@@ -184,6 +184,7 @@ impl Candidates {
             mark.route.listed.clear();
             mark.route.answered.retain(|master| members.contains(master));
         }
+
         for record in &records {
             self.marks
                 .entry(record.endpoints.session.clone())
@@ -271,6 +272,7 @@ impl Candidates {
         if routes == self.saved_routes {
             return None;
         }
+
         self.saved_routes = routes.clone();
         Some(routes)
     }
@@ -296,12 +298,14 @@ impl Candidates {
         if let Some(choice) = self.expected(now) {
             return Some(choice);
         }
+
         let shortest = self.shortest();
         let free_at = |mark: &Mark| {
             let held_back =
                 if self.is_doubtful(mark) { self.doubtful_not_before } else { Duration::ZERO };
             mark.not_before.max(held_back).max(now)
         };
+
         let rank = |(address, mark): &(&Address, &Mark)| {
             let master = mark.route.sole_master().and_then(|master| self.masters.get(&master));
             (
@@ -316,6 +320,7 @@ impl Candidates {
                 Reverse(score(self.minion.as_str(), &address.to_string(), 1).to_bits()),
             )
         };
+
         let (address, mark) = self.marks.iter().min_by_key(rank)?;
         Some(Choice { address: address.clone(), at: free_at(mark) })
     }
@@ -363,6 +368,7 @@ impl Candidates {
         let order = |master: &Master| {
             let target = self.target(master.place.master, 0)?;
             let mark = self.marks.get(&target.address)?;
+
             // If the address also leads to other masters, the one that was useless may have been
             // another.
             let is_useless =
@@ -373,6 +379,7 @@ impl Candidates {
 
             let merit = self.merit(master);
             let preferred = !stay && own.is_none_or(|own| merit.is_better_than(&self.merit(own)));
+
             // One that is better is where this minion goes: how far it is from the present one does
             // not matter.
             let distance = own
@@ -383,6 +390,7 @@ impl Candidates {
                 StandbyTarget { preferred, ..target },
             ))
         };
+
         let others = self.masters.values().filter(|master| master.place.master != primary);
         others
             .filter_map(order)
@@ -491,6 +499,7 @@ impl Candidates {
         for master in self.masters.values_mut() {
             master.round_trips.retain(|(at, _)| now.saturating_sub(*at) < ROUND_TRIP_MEMORY);
         }
+
         let Some(master) = self.masters.get_mut(&master) else { return };
         master.round_trips.push_back((now, round_trip));
         if master.round_trips.len() > ROUND_TRIPS_MAX {
@@ -553,12 +562,14 @@ impl Candidates {
         if lived >= STABLE {
             mark.failures = 0;
         }
+
         if was_doubtful {
             // Every address that has worked gets its turn before the next doubtful one.
             self.doubtful_not_before = now + BACKOFF_MAX;
         } else if mark.failures == 0 {
             self.doubtful_not_before = self.doubtful_not_before.max(now + DOUBTFUL_DELAY);
         }
+
         mark.failures = mark.failures.saturating_add(1);
         if mark.failures > 1 {
             let doubled = BACKOFF_FIRST.saturating_mul(1 << (mark.failures - 2).min(16));
@@ -604,6 +615,7 @@ impl Candidates {
             }
             master = mark.route.sole_master();
         }
+
         let better = |(other, mark): (&Address, &Mark)| {
             let is_alias = master.is_some() && mark.route.sole_master() == master;
             let is_unreachable = self.is_doubtful(mark) && mark.standby_failures > 0;

@@ -111,6 +111,7 @@ impl Merit {
         if self.tier != other.tier {
             return self.tier < other.tier;
         }
+
         if let (Tier::Elsewhere, Some(one), Some(two)) =
             (self.tier, self.round_trip, other.round_trip)
         {
@@ -121,6 +122,7 @@ impl Merit {
                 return false;
             }
         }
+
         self.score > other.score
     }
 
@@ -146,6 +148,7 @@ pub(super) fn score(minion: &str, master: &str, weight: u32) -> f64 {
     hasher.update(master.as_bytes());
     let mut drawn = [0; 8];
     drawn.copy_from_slice(&hasher.finalize().as_bytes()[..8]);
+
     // 53 bits are what the fraction of a double holds; the half keeps it off 0 and 1.
     let even = ((u64::from_be_bytes(drawn) >> 11) as f64 + 0.5) / (1_u64 << 53) as f64;
     f64::from(weight.max(1)) / -even.ln()
@@ -175,6 +178,7 @@ mod tests {
         ] {
             assert_eq!(home.tier(&place), tier, "{home:?} {place:?}");
         }
+
         assert_eq!(apart(&place(1, "eu", "a"), &place(2, "eu", "b")), Apart::Zones);
         assert_eq!(apart(&place(1, "eu", "a"), &place(2, "us", "a")), Apart::Regions);
         assert_eq!(apart(&place(1, "", ""), &place(2, "", "")), Apart::Masters);
@@ -188,6 +192,7 @@ mod tests {
             let best = masters.iter().max_by(|one, other| score(one).total_cmp(&score(other)));
             best.expect("some").0.to_owned()
         };
+
         let before = [("a", 100), ("b", 50)];
         let after = [("a", 100), ("b", 50), ("c", 150)];
         let mut of_a = 0;
@@ -199,6 +204,7 @@ mod tests {
             moved += u32::from(was != is);
             assert!(was == is || is == "c", "only the new master takes minions");
         }
+
         assert!((1900..2100).contains(&of_a), "two thirds, not {of_a}");
         assert!((1400..1600).contains(&moved), "half, not {moved}");
     }
@@ -213,6 +219,7 @@ mod tests {
             });
             masters.map(|name| name.as_bytes()[1] - b'0')
         };
+
         let orders: Vec<[u8; 4]> =
             ["web-1", "web-2", "db.example", "x"].into_iter().map(order).collect();
         assert_eq!(orders, GOLDEN_ORDERS);
@@ -236,6 +243,7 @@ mod tests {
                 }
             }
         }
+
         for one in &all {
             for other in &all {
                 assert!(
@@ -257,6 +265,7 @@ mod tests {
             round_trip: Some(Duration::from_millis(ms)),
             score,
         };
+
         // The one with the shorter round trip has the lower score throughout.
         for (fast, slow, better) in [
             (1, 10, false),

@@ -15,6 +15,7 @@ const PATIENCE: Patience = Patience {
 fn given_up(each_second: impl Fn(&mut Vitals, Duration)) -> (u64, String) {
     let mut vitals = Vitals::new(PATIENCE, Duration::ZERO);
     vitals.handle_subscribed(Duration::ZERO);
+
     for second in 0..1_000 {
         let now = Duration::from_secs(second);
         each_second(&mut vitals, now);

@@ -48,6 +48,7 @@ fn record(id: u64, host: &str, region: &str, zone: &str) -> MasterRecord {
     let master = MasterId(id);
     let name = host.to_owned();
     let public_key = identity.public_key();
+
     let cluster = ClusterId::from_bytes([7; 16]);
     let certificate =
         Certificate { cluster, master, name: name.clone(), public_key, generation: 1 };
@@ -95,6 +96,7 @@ fn the_nearest_master_comes_first_and_failures_lead_further_away() {
         candidates.handle_failure(&choice.address, Duration::ZERO, seconds(1), 0);
         tried.push(choice.address.host().to_owned());
     }
+
     let near: Vec<&str> = tried[..2].iter().map(String::as_str).collect();
     assert!(near == ["m1", "m2"] || near == ["m2", "m1"], "{tried:?}");
     assert_eq!(tried[2], "m3");
@@ -114,6 +116,7 @@ fn a_standby_session_waits_in_another_failure_domain() {
     );
     assert_eq!(standby(&candidates, 3, 1), Some((own, true)), "from the other zone back home");
     assert_eq!(standby(&candidates, 4, 1), Some((own, true)));
+
     let stays = candidates.standby(MasterId(4), true, seconds(1)).expect("another").master;
     assert_eq!(
         stays,
@@ -136,9 +139,11 @@ fn a_master_that_fails_as_standby_is_passed_over_for_a_while() {
     candidates.handle_standby_failure(third, Duration::ZERO, seconds(1), 0);
     let (next, _) = standby(&candidates, own, 1).expect("another");
     assert!(next == 4 || next == 5, "no other zone here: another region, not {next}");
+
     let again = candidates.standby_again(seconds(1)).expect("a time");
     assert!(again >= seconds(16) && again <= seconds(24), "{again:?}");
     assert_eq!(standby(&candidates, own, 30), Some((3, false)));
+
     candidates.handle_standby_failure(third, seconds(100), seconds(30), 0);
     assert_ne!(standby(&candidates, own, 100), Some((3, false)), "it asked for it");
     assert_eq!(standby(&candidates, own, 130), Some((3, false)));
@@ -168,12 +173,14 @@ fn where_labels_say_nothing_the_shortest_round_trip_does() {
         !standby(&candidates, 2, 1).expect("another").1,
         "no master is better than the nearest"
     );
+
     // What is 5 ms better is noise: this minion's own order decides, and the better one stays the
     // better one.
     measure(&mut candidates, 3, 25);
     let one = standby(&candidates, 2, 1);
     let other = standby(&candidates, 3, 1);
     assert!(one.expect("another").1 != other.expect("another").1, "{one:?} {other:?}");
+
     // One slow answer is no distance.
     candidates.handle_round_trip(MasterId(2), Duration::from_millis(900), seconds(1));
     assert_eq!(standby(&candidates, 1, 1).map(|(_, preferred)| preferred), Some(true));
@@ -198,12 +205,14 @@ fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
     (0..8).for_each(|at| candidates.handle_round_trip(MasterId(1), near, seconds(at)));
     (8..10).for_each(|at| candidates.handle_round_trip(MasterId(2), busy, seconds(at)));
     assert_eq!(standby(&candidates, 1, 10), Some((2, true)), "too few answers to tell");
+
     candidates.handle_round_trip(MasterId(2), busy, seconds(10));
     assert_eq!(
         standby(&candidates, 1, 10),
         Some((2, false)),
         "it is far away, or busy all the time"
     );
+
     candidates.handle_round_trip(MasterId(1), near, seconds(700));
     assert_eq!(standby(&candidates, 1, 700), Some((2, true)), "worth another look");
 }
@@ -218,6 +227,7 @@ fn no_minion_is_sent_back_and_forth() {
             (primary, moves) = (next, moves + 1);
             assert!(moves <= 5, "web-{number} goes in circles");
         }
+
         let own = candidates.choose(seconds(1)).expect("five").address;
         assert_eq!(own.host(), format!("m{primary}"), "it ends with the one that it would choose");
     }
@@ -230,6 +240,7 @@ fn a_master_that_others_call_dead_has_one_more_chance() {
     {
         let mut vitals = vitals();
         vitals.handle_doubt(Duration::from_millis(slot), seconds(1));
+
         let Pulse::Ping(asked) = vitals.poll(seconds(1)) else { panic!("it is asked at once") };
         let gone =
             (0..80).map(|tenths| seconds(1) + Duration::from_millis(tenths * 100)).find(|now| {
@@ -242,6 +253,7 @@ fn a_master_that_others_call_dead_has_one_more_chance() {
                 }
                 matches!(pulse, Pulse::Gone(_))
             });
+
         assert_eq!(
             gone,
             gone_by.map(|ms| seconds(1) + Duration::from_millis(ms)),
@@ -294,10 +306,12 @@ fn the_first_failure_costs_no_waiting() {
         candidates.handle_failure(&choice.address, Duration::ZERO, now, u64::MAX);
         tried.push(choice.address);
     }
+
     for _ in 0..30 {
         let choice = candidates.choose(now).expect("three");
         candidates.handle_failure(&choice.address, Duration::ZERO, now, u64::MAX);
     }
+
     let choice = candidates.choose(now).expect("three");
     assert!(choice.at > now && choice.at <= now + BACKOFF_MAX, "{:?}", choice.at);
 }
@@ -359,6 +373,7 @@ fn a_master_that_answers_pings_and_gives_nothing_else_is_left() {
         Some(KEY_STATUS_WITHIN),
         "it says nothing of our key"
     );
+
     let mut accepted = Vitals::new(PATIENCE, seconds(0));
     accepted.handle_key_status(true, seconds(1));
     assert_eq!(gone_at(accepted), Some(seconds(1) + SUBSCRIBE_WITHIN), "it does not let us listen");
@@ -370,8 +385,10 @@ fn a_silent_session_is_noticed() {
     let mut vitals = vitals();
     assert_eq!(vitals.poll(seconds(1)), Pulse::Fine);
     assert_eq!(vitals.poll(seconds(2)), Pulse::Ping(1));
+
     vitals.handle_pong(1, true, seconds(3));
     assert_eq!(vitals.poll(seconds(4)), Pulse::Ping(2));
+
     let mut now = seconds(4);
     loop {
         now = vitals.deadline().max(now);
@@ -381,6 +398,7 @@ fn a_silent_session_is_noticed() {
         }
         vitals.poll_stable(now);
     }
+
     assert_eq!(now, seconds(10), "six seconds after the first ping without an answer");
 }
 
@@ -394,6 +412,7 @@ fn a_master_that_says_other_things_lives() {
         );
         vitals.handle_heard(seconds(at));
     }
+
     let gone = (60..90).find(|at| matches!(vitals.poll(seconds(*at)), Pulse::Gone(_)));
     assert_eq!(gone, Some(65), "six seconds after the last word");
 }
@@ -417,10 +436,12 @@ fn a_minion_that_slept_does_not_blame_its_master() {
     let mut vitals = vitals();
     vitals.handle_subscribed(seconds(0));
     assert_eq!(vitals.poll(seconds(2)), Pulse::Ping(1));
+
     // Frozen for a minute; pong and keepalives wait in its queues.
     assert!(!matches!(vitals.poll(seconds(62)), Pulse::Gone(_)));
     vitals.handle_pong(1, true, seconds(62));
     assert!(!matches!(vitals.poll(seconds(63)), Pulse::Gone(_)));
+
     // A master that is gone as well is noticed soon after.
     let gone = (630..900)
         .map(|tenths| Duration::from_millis(tenths * 100))
@@ -434,6 +455,7 @@ fn a_silent_fanout_is_noticed_after_three_of_its_intervals() {
         let mut vitals = vitals();
         vitals.handle_subscribed(seconds(0));
         vitals.handle_keepalive(&keepalive(next_ms, true), seconds(0));
+
         let gone = (0..200).map(|tenths| Duration::from_millis(tenths * 100)).find(|now| {
             let pulse = vitals.poll(*now);
             if let Pulse::Ping(sequence) = pulse {
@@ -449,6 +471,7 @@ fn a_silent_fanout_is_noticed_after_three_of_its_intervals() {
 fn a_busy_minion_pings_now_and_then() {
     let mut vitals = vitals();
     vitals.set_hasty(true);
+
     let mut pings = Vec::new();
     for at in 1..=60 {
         vitals.handle_heard(seconds(at));
@@ -457,6 +480,7 @@ fn a_busy_minion_pings_now_and_then() {
             pings.push(at);
         }
     }
+
     assert_eq!(
         pings,
         [2, 10, 18, 26, 34, 42, 50, 58],
@@ -470,6 +494,7 @@ fn pings_wait_for_keepalives_but_not_for_ever() {
     let pings = |keepalive_every: u64, ping_interval: Duration| {
         let mut vitals = Vitals::new(Patience { ping_interval, ..PATIENCE }, seconds(0));
         vitals.handle_subscribed(seconds(0));
+
         let mut pings = Vec::new();
         for tenths in 0..=300 {
             let now = Duration::from_millis(tenths * 100);
@@ -481,8 +506,10 @@ fn pings_wait_for_keepalives_but_not_for_ever() {
                 pings.push(now.as_secs());
             }
         }
+
         pings
     };
+
     assert_eq!(
         pings(5, seconds(2))[..8],
         [2, 4, 7, 9, 12, 14, 17, 19],
@@ -504,6 +531,7 @@ fn pings_wait_for_keepalives_but_not_for_ever() {
 fn a_master_without_quorum_is_left_for_one_that_may_have_it() {
     let mut vitals = vitals();
     vitals.handle_subscribed(seconds(0));
+
     let mut asked = None;
     for at in 0..30 {
         vitals.handle_keepalive(&keepalive(5_000, false), seconds(at));
@@ -514,6 +542,7 @@ fn a_master_without_quorum_is_left_for_one_that_may_have_it() {
             Pulse::Gone(reason) => panic!("{reason}"),
         }
     }
+
     assert!(asked.is_some_and(|at| (7..10).contains(&at)), "{asked:?}");
     let mut candidates = candidates("web-1");
     let all = addresses();
@@ -537,9 +566,11 @@ fn a_slot_is_waited_for_and_is_no_failure_of_the_master() {
     );
     assert_eq!(candidates.take_ticket(&first), Some(ticket));
     assert_eq!(candidates.take_ticket(&first), None, "it is good once");
+
     candidates.handle_slot(&first, Slot { wait_ms: 20_000, ticket: Some(ticket) }, at(1_600), 0);
     let other = candidates.choose(at(1_600)).expect("another");
     assert!(other.address != first && other.at == at(1_600), "that is too long: {other:?}");
+
     for address in addresses().iter().filter(|address| **address != first) {
         candidates.handle_slot(
             address,
@@ -548,11 +579,13 @@ fn a_slot_is_waited_for_and_is_no_failure_of_the_master() {
             u64::MAX,
         );
     }
+
     assert_eq!(
         candidates.choose(at(1_700)),
         Some(Choice { address: first.clone(), at: at(21_600) }),
         "it expects us"
     );
+
     // A slot is no failure: the first one after it costs no waiting.
     candidates.take_ticket(&first);
     candidates.handle_failure(&first, Duration::ZERO, at(21_700), u64::MAX);
@@ -568,11 +601,13 @@ fn a_master_says_while_it_lives_how_its_minions_spread_when_it_dies() {
         seconds(1),
     );
     assert_eq!(vitals.window(), Duration::from_millis(1_500));
+
     vitals.handle_keepalive(
         &Keepalive { reconnect_window_ms: u64::MAX, ..keepalive(5_000, true) },
         seconds(2),
     );
     assert_eq!(vitals.window(), WINDOW_MAX, "a mistake costs no more");
+
     vitals.handle_keepalive(&keepalive(5_000, true), seconds(3));
     assert_eq!(vitals.window(), Duration::ZERO, "the newest word counts");
 }

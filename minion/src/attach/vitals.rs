@@ -212,11 +212,13 @@ impl Vitals {
     /// not wait behind a long message.
     pub fn handle_pong(&mut self, sequence: u64, quorum: bool, now: Duration) -> Option<Duration> {
         self.handle_quorum(quorum, now);
+
         // Not the answer to a ping: it tells of its quorum, and lives.
         if sequence == 0 {
             self.handle_heard(now);
             return None;
         }
+
         // An older ping's answer shows life just now; the younger ones may still be in flight on a
         // slow link.
         self.waiting_since = (sequence < self.sequence).then_some(now);
@@ -317,6 +319,7 @@ impl Vitals {
                 now.saturating_sub(since).as_millis()
             ));
         }
+
         if let Some((_, due)) = self.doubted
             && now >= self.with_grace(due, DENY_WITHIN)
         {
@@ -332,6 +335,7 @@ impl Vitals {
         {
             return Pulse::Gone(what.to_owned());
         }
+
         if now >= self.next_ping {
             self.next_ping = now + self.patience.ping_interval;
             self.waiting_since = self.waiting_since.or(Some(now));
@@ -339,6 +343,7 @@ impl Vitals {
             self.pinged = now;
             return Pulse::Ping(self.sequence);
         }
+
         match self.no_quorum_since {
             Some(since) if now.saturating_sub(since) >= self.patience.no_quorum => {
                 // Asked again after another while of patience.
@@ -356,6 +361,7 @@ impl Vitals {
         if late < OWN_LATENESS_MAX {
             return;
         }
+
         self.waiting_since = self.waiting_since.map(|since| since + late);
         self.keepalive_due = self.keepalive_due.map(|(due, patience)| (due + late, patience));
         self.owes = self.owes.map(|(due, what)| (due + late, what));
@@ -377,6 +383,7 @@ impl Vitals {
         if let Some((_, doubted)) = self.doubted {
             due = due.min(self.with_grace(doubted, DENY_WITHIN));
         }
+
         due
     }
 

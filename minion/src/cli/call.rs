@@ -62,14 +62,17 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     let call =
         call.map_err(|error| MinionCliError { line: error.to_string(), code: EXIT_USAGE })?;
     let dir = Directory::at(Arc::new(SystemDisk), &config.data_dir);
+
     // A user who may not read the data directory sees the grains without those set by hand.
     let set = dir.grains().unwrap_or_default();
+
     let id = dir
         .id()
         .ok()
         .flatten()
         .filter(|_| config.id_is_hostname)
         .unwrap_or_else(|| config.id.clone());
+
     let grains =
         Arc::new(grains::merged(&id, &grains::facts_with_tree(&dir), &config.grains, &set));
     let context = Context {
@@ -79,6 +82,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
         output_bytes_max: config.output_bytes_max,
         job: None,
     };
+
     let mut settings = config.states;
     let mut site = Site::local(config.data_dir);
     if args.local
@@ -90,6 +94,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     } else {
         site.masters = Some(Arc::new(Socket::of_running(&site.data_dir)));
     }
+
     for (given, roots) in
         [(args.file_root, &mut settings.file_roots), (args.pillar_root, &mut settings.pillar_roots)]
     {
@@ -97,6 +102,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
             *roots = vec![(BASE.into(), given)];
         }
     }
+
     let outcome = run_once(unless_signalled(saltern_states::run(context, settings, site, call)))??;
     let text = match args.output {
         Output::Nested => format!("local:\n{}\n", nested::render(&outcome.value, 4)),

@@ -116,6 +116,7 @@ impl SettingsArgs {
             log_level: self.log_level,
             ..MinionKeys::default()
         };
+
         // A name that is no UTF-8 is none of ours.
         let environment =
             std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
@@ -152,6 +153,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
             return if error.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS };
         }
     };
+
     let result = match cli.command.unwrap_or(Command::Run { settings: cli.settings }) {
         Command::Run { settings } => settings.load().and_then(run),
         Command::Call(arguments) => call::run(arguments),
@@ -161,6 +163,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         }
         Command::Supervise { data_dir } => supervise_here(data_dir),
     };
+
     match result {
         Ok(code) => code,
         Err(failed) => {
@@ -192,11 +195,13 @@ fn run_once<T>(work: impl Future<Output = T>) -> Result<T, MinionCliError> {
 
 fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
     use std::io::IsTerminal;
+
     let filter = EnvFilter::try_new(level).map_err(|error| {
         MinionCliError::config(format!(
             "log_level {level:?} is neither a level nor a filter: {error}"
         ))
     })?;
+
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     let subscriber = subscriber.with_target(false);
     match format {
@@ -208,6 +213,7 @@ fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
             )));
         }
     }
+
     Ok(())
 }
 
@@ -232,12 +238,14 @@ fn settle_id(config: &Config) -> Result<MinionId, MinionCliError> {
         let line = format!(
             "{id} is the default name of an unnamed host: give this host a name, or set `id`"
         );
+
         // The host's name may only be late, so systemd is to try again.
         return Err(MinionCliError {
             line,
             code: if config.id_is_hostname { EXIT_TEMPORARY } else { EXIT_CONFIG },
         });
     }
+
     dir.keep_id(&id).map_err(MinionCliError::config)?;
     Ok(id)
 }
@@ -250,10 +258,12 @@ fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
     if config.ca_fingerprint.is_none() {
         return Err(MinionCliError::config(crate::agent::StartError::NoPin));
     }
+
     let _lock = lock(&config.data_dir).map_err(MinionCliError::config)?;
     config.id = settle_id(&config)?;
     let runtime = runtime()?;
     let result = runtime.block_on(serve(config));
+
     // A function that hangs in the kernel must not hold up the end; nothing that has to be kept is
     // in such a thread.
     runtime.shutdown_background();
@@ -267,12 +277,14 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
         congestion: config.tcp_congestion.clone(),
         ..ConnectionLimits::default()
     };
+
     let io = Io {
         transport: Arc::new(ZmqTransport::new(limits).map_err(MinionCliError::other)?),
         clock: Arc::new(SystemClock::new()),
         entropy: Arc::new(SystemEntropy),
         disk: Arc::new(Reserve::of(&config.data_dir)),
     };
+
     let dir = Directory::open(io.disk.clone(), &config.data_dir).map_err(MinionCliError::config)?;
     let executor = Arc::new(Supervised::new("/proc/self/exe", dir));
     let id = config.id.clone();
@@ -283,6 +295,7 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         tracing::debug!(%error, "systemd was not told");
     }
+
     tokio::select! {
         () = stop_signals.next() => {}
         () = saltern_states::masters::serve(&data_dir, agent.relay()) => {}
@@ -293,6 +306,7 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
             return Err(MinionCliError { line: "the agent's loop ended with an internal error".into(), code: EXIT_SOFTWARE });
         }
     }
+
     // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
     agent.stop().await;
@@ -302,6 +316,7 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
 fn fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
     let dir = Directory::at(Arc::new(SystemDisk), &config.data_dir);
     let known = dir.has_identity().map_err(MinionCliError::config)?;
+
     // The key is made here if need be, but not while a minion may be making it.
     let _lock =
         if known { None } else { Some(lock(&config.data_dir).map_err(MinionCliError::config)?) };

@@ -67,6 +67,7 @@ impl TreeArgs {
             &config.grains,
             &Map::new(),
         ));
+
         let clock = Arc::new(SystemClock::new());
         let context = Context {
             id: config.id,
@@ -75,6 +76,7 @@ impl TreeArgs {
             output_bytes_max: config.output_bytes_max,
             job: None,
         };
+
         let environments = BTreeSet::from([BASE, self.saltenv.as_deref().unwrap_or(BASE)]);
         let [file_roots, pillar_roots] = [&self.file_root, &self.pillar_root].map(|dirs| {
             environments.iter().map(|name| (name.to_string(), dirs.clone())).collect::<Vec<_>>()
@@ -88,6 +90,7 @@ impl TreeArgs {
         if !matches!(self.task, Task::Assess | Task::AssessAgainstSalt) {
             return Ok(json!(self.test(&context, &settings, scratch.path())?));
         }
+
         let minions = match &self.grains {
             Some(path) => minions(path, &context.grains).map_err(|cause| MinionCliError {
                 line: format!("{}: {cause}", path.display()),
@@ -95,6 +98,7 @@ impl TreeArgs {
             })?,
             None => Map::from_iter([(context.id.to_string(), json!(*context.grains))]),
         };
+
         Ok(json!(
             assess(
                 context,
@@ -118,6 +122,7 @@ impl TreeArgs {
                 "--here would change a host whose minion has `shadow: true`: leave it out",
             ));
         }
+
         let reader = Engine::new(context.clone(), settings.clone(), scratch.into());
         let files = reader.test_files(BASE).map_err(MinionCliError::other)?;
         let mut cases = Vec::new();
@@ -128,6 +133,7 @@ impl TreeArgs {
                 Err("no *.test.yaml stands beside this SLS".into()),
             ));
         }
+
         for path in
             files.iter().filter(|path| self.sls.is_empty() || self.sls.contains(&sls_of(path)))
         {
@@ -149,6 +155,7 @@ impl TreeArgs {
                 ),
             });
         }
+
         Ok(cases)
     }
 
@@ -168,11 +175,13 @@ impl TreeArgs {
             include_str!("throwaway.sh"),
             "-",
         ]);
+
         command
             .arg(scratch)
             .arg(std::env::current_exe()?)
             .args(["tree", "test-here"])
             .env("SALTERN_MINION_SHADOW", "false");
+
         let config =
             Vec::from_iter(self.settings.config.as_ref().map(std::path::absolute).transpose()?);
         for (flag, paths) in [
@@ -182,6 +191,7 @@ impl TreeArgs {
         ] {
             command.args(paths.iter().flat_map(|path| [flag.as_ref(), path.as_os_str()]));
         }
+
         let output = command.args(["--", sls]).stdin(Stdio::null()).output()?;
         let said = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
         serde_json::from_slice(&output.stdout).map_err(|_| std::io::Error::other(said))
@@ -192,6 +202,7 @@ impl TreeArgs {
 fn minions(path: &Path, own: &Map) -> Result<Map, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let written = data::to_json(&data::load(&text, true).map_err(|error| error.to_string())?);
+
     let complete = |(id, grains): (&String, &Value)| {
         let grains = grains
             .as_object()
@@ -205,6 +216,7 @@ fn minions(path: &Path, own: &Map) -> Result<Map, String> {
                 .collect::<Value>(),
         ))
     };
+
     let written = written.as_object().filter(|minions| !minions.is_empty());
     written
         .ok_or("it names no minion: write `ID: {GRAIN: VALUE}` for each")?

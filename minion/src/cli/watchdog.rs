@@ -18,6 +18,7 @@ pub(super) async fn feed(agent: &AgentHandle) -> Infallible {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return std::future::pending().await;
     }
+
     // Twice as often as it has to be: one late answer is not yet the end.
     let every =
         sd_notify::watchdog_enabled().map_or(STATUS_EVERY, |within| (within / 2).min(STATUS_EVERY));

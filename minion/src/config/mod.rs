@@ -112,15 +112,18 @@ impl MineFunction {
         else {
             return Ok(None);
         };
+
         let kind = match kind.unwrap_or_default() {
             Value::Null => TargetKind::Glob,
             named => named.as_str().and_then(TargetKind::named).ok_or_else(|| {
                 format!("{ALLOW_KIND} {named} is none of glob, pcre, list, grain, compound")
             })?,
         };
+
         let Value::String(expression) = expression else {
             return Err(format!("{ALLOW} {expression} is no target"));
         };
+
         let readers = Target { kind, expression };
         readers.stored_matcher(&mut Budget::full()).map_err(|error| format!("{ALLOW}: {error}"))?;
         Ok(Some(readers))

@@ -37,6 +37,7 @@ impl PublishPort {
             }
             ports.insert(address, parse_port(port)?);
         }
+
         Ok(Self::PerAddress(ports))
     }
 

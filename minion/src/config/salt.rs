@@ -14,6 +14,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<SaltSettings, (&'static str,
             Ok(value)
         }
     };
+
     let seconds = keys.salt_bridge_timeout_seconds;
     let mib = keys.salt_bridge_memory_mib;
     Ok(SaltSettings {

@@ -26,11 +26,13 @@ impl StartupSettings {
         if autosign_grains.len() >= PROOFS_MAX {
             return Err(("autosign_grains", format!("name fewer than {PROOFS_MAX} grains")));
         }
+
         let no_token = || {
             ("enrolment_token", "it is sle_ and 64 hexadecimal digits; copy it whole".to_owned())
         };
         let token =
             keys.enrolment_token.as_ref().map(|text| Secret::of_token(text).ok_or_else(no_token));
+
         let states = match (keys.startup_states.as_deref().unwrap_or_default(), &keys.top_file) {
             ("", _) => None,
             ("highstate", _) => Some(Startup::Highstate),
@@ -43,6 +45,7 @@ impl StartupSettings {
                 ));
             }
         };
+
         Ok(Self { enrolment_token: token.transpose()?, autosign_grains, states })
     }
 }

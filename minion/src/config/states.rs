@@ -17,9 +17,11 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
             return Err(("file_client", format!("{other:?} is neither local nor remote")));
         }
     };
+
     if let Some(root) = keys.state_root.as_ref().filter(|root| !root.starts_with('/')) {
         return Err(("state_root", format!("{root:?} is not an absolute path")));
     }
+
     let options = [
         ("master", json!(keys.master.as_ref().map(|master| master.texts()))),
         ("state_root", json!(keys.state_root)),
@@ -36,6 +38,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("pillar_includes_override_sls", json!(keys.pillar_includes_override_sls)),
         ("pillar_raise_on_missing", json!(keys.pillar_raise_on_missing)),
     ];
+
     let options = options
         .into_iter()
         .filter(|(_, value)| !value.is_null())
@@ -48,6 +51,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("file_roots", &keys.file_roots, &mut settings.file_roots),
         ("pillar_roots", &keys.pillar_roots, &mut settings.pillar_roots),
     ];
+
     for (key, written, roots) in trees {
         if let Some(written) = written {
             *roots = written
@@ -57,6 +61,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
                 .map_err(|cause| (key, cause))?;
         }
     }
+
     settings.file_link_targets =
         link_targets("file_link_targets", keys.file_link_targets.as_deref())?;
     settings.pillar_link_targets =

@@ -149,6 +149,7 @@ impl Rules {
             self.ledger.apply(&entry);
             return vec![Action::Journal(vec![entry])];
         }
+
         self.ledger.forget(self.time);
         Vec::new()
     }
@@ -162,15 +163,18 @@ impl Rules {
                 return vec![Action::Ignore(None, refusal.into())];
             }
         };
+
         let jid = peeked.jid;
         let Some(ordinal) = self.ordinal else {
             return vec![Action::Ignore(Some(jid), Ignored::NotAccepted)];
         };
+
         // A wide fan-out carries jobs for others: they are not worth a signature check. Nothing is
         // done with them.
         if !peeked.is_for(ordinal) {
             return vec![Action::Ignore(Some(jid), Ignored::ForOthers)];
         }
+
         match self.trust.check_job(&offer.job, &peeked) {
             Err(refusal) => vec![Action::Ignore(Some(jid), refusal.into())],
             Ok(_) if offer.remaining_ms == 0 => vec![Action::Ignore(Some(jid), Ignored::Expired)],
@@ -181,21 +185,26 @@ impl Rules {
     /// A genuine job for this minion, in time.
     fn decide(&mut self, job: Job, room: &Room) -> Vec<Action> {
         let jid = job.jid;
+
         // A job that is claimed or started is never refused: in a batch the masters would ignore
         // the refusal, and keep the slot.
         let is_taken = self.ledger.get(jid).is_some_and(Known::is_open);
         if !is_taken && let Some(reason) = unjudged_call(&job) {
             return vec![Action::Answer(jid, Box::new(refused(reason)))];
         }
+
         let entry = catalog::find(&job.function);
+
         // A function that does not exist has no effect either: its answer needs no journal.
         let is_bridged =
             policy::is_bridged(&self.salt, &job.function) || self.ledger.get(jid).is_some();
+
         // A pure function in a batch is journalled too. If it ran again after a crash, the first
         // run's return could free its slot.
         if !job.batched && entry.map_or(!is_bridged, |entry| entry.has(Flag::Pure)) {
             return self.decide_pure(job);
         }
+
         match self.ledger.get(jid) {
             // The master has not heard of the acceptance, or has not applied it yet: saying it
             // twice is harmless.
@@ -214,6 +223,7 @@ impl Rules {
             }
             None => {}
         }
+
         let opened = job.opened;
         let expires = job.expires();
         if let Some(reason) =
@@ -226,11 +236,13 @@ impl Rules {
                 Action::Answer(jid, Box::new(refused(reason))),
             ];
         }
+
         if job.batched && !planted::is(Planted::StartBeforeSlotConfirmed) {
             let entry = Entry::Claimed { jid, opened, expires, function: job.function };
             self.ledger.apply(&entry);
             return vec![Action::Journal(vec![entry]), Action::Claim(jid)];
         }
+
         let entry = Entry::Accepted { jid, opened, expires, function: job.function.clone() };
         self.ledger.apply(&entry);
         vec![Action::Journal(vec![entry]), start(job), Action::Accept(jid)]
@@ -244,6 +256,7 @@ impl Rules {
         if self.pure_running.len() >= PURE_RUNNING_MAX {
             return vec![Action::Ignore(Some(jid), Ignored::Busy(self.pure_running.len()))];
         }
+
         self.pure_running.insert(jid);
         vec![Action::RunPure(Box::new(job))]
     }
@@ -254,6 +267,7 @@ impl Rules {
         if self.pure_answered.insert(jid) {
             self.pure_order.push_back(jid);
         }
+
         while self.pure_order.len() > PURE_ANSWERED_MAX {
             if let Some(oldest) = self.pure_order.pop_front() {
                 self.pure_answered.remove(&oldest);
@@ -282,10 +296,12 @@ impl Rules {
                 Entry::Refused { jid, expires, reason } => (*jid, *expires, reason.clone()),
                 Entry::Settled { .. } | Entry::Floor { .. } | Entry::Lost => continue,
             };
+
             self.ledger.retract(jid);
             actions.push(Action::Answer(jid, Box::new(refused(&reason))));
             self.ledger.apply(&Entry::Refused { jid, expires, reason });
         }
+
         actions
     }
 
@@ -336,6 +352,7 @@ pub fn interrupted(function: &str) -> Outcome {
         "{function} was accepted and a crash took it before it had a result. It was not run again; \
          what it had done by then, it did."
     );
+
     Outcome {
         kind: OutcomeKind::Interrupted,
         success: false,

@@ -68,12 +68,14 @@ impl Rules {
                 job.jid
             ));
         }
+
         if let Some(reason) = unjudged_call(&job) {
             return Err(reason.to_owned());
         }
         if let Some(reason) = policy::shadow_refusal(&self.salt, &job.invocation()) {
             return Err(reason);
         }
+
         Ok(job)
     }
 }

@@ -29,6 +29,7 @@ fn a_job_is_journalled_before_it_starts_and_told_after() {
         matches!(actions[..], [Action::Journal(_), Action::Start(_), Action::Accept(_)]),
         "{actions:?}"
     );
+
     let actions = rules().handle_offer(&offer(&job(1, "mine.send"), &master(1)), &Room::default());
     assert!(
         matches!(actions[..], [Action::Journal(_), Action::Inside(_), Action::Accept(_)]),
@@ -44,6 +45,7 @@ fn a_call_that_the_job_does_not_name_is_not_made() {
         matches!(&actions[..], [Action::Answer(_, outcome)] if outcome.kind == OutcomeKind::Refused),
         "{actions:?}"
     );
+
     let named = Job { nested: hidden.invocation().nested(), ..hidden };
     assert_eq!(starts(&rules().handle_offer(&offer(&named, &master(1)), &Room::default())), 1);
 }
@@ -69,6 +71,7 @@ fn only_genuine_jobs_for_this_minion_run() {
     stranger.master = MasterId(9);
     let mut pure_and_forged = job(4, "test.ping");
     pure_and_forged.master = MasterId(2);
+
     for (job, signer) in [
         (&other_cluster, master(1)),
         (&fenced, master(1)),
@@ -81,13 +84,16 @@ fn only_genuine_jobs_for_this_minion_run() {
         assert!(matches!(ignored(&actions), Some(Ignored::Refused(_))), "{actions:?}");
         assert!(rules.ledger().is_empty());
     }
+
     let mut elsewhere = job(6, "cmd.run");
     elsewhere.targets = RoaringBitmap::from_iter([6]);
     let actions = rules().handle_offer(&offer(&elsewhere, &master(1)), &Room::default());
     assert_eq!(ignored(&actions), Some(&Ignored::ForOthers));
+
     let mut late = offer(&job(7, "cmd.run"), &master(1));
     late.remaining_ms = 0;
     assert_eq!(ignored(&rules().handle_offer(&late, &Room::default())), Some(&Ignored::Expired));
+
     let mut unaccepted = rules();
     unaccepted.handle_ordinal(None);
     let actions =
@@ -105,11 +111,13 @@ fn a_master_that_was_removed_signs_in_vain() {
         .expect("newer");
     let actions = rules.handle_offer(&offer(&job(1, "cmd.run"), &master(1)), &Room::default());
     assert_eq!(ignored(&actions), Some(&Ignored::Refused(JobRefusal::Signer(MasterId(1)))));
+
     let old = rules
         .trust
         .handle_master_list(ca().public_key(), &master_list(3, 1, &[1, 2]))
         .expect("genuine");
     assert_eq!(old, None, "an older master list does not bring it back");
+
     let forged = Identity::from_seed([66; 32]);
     assert!(rules.trust.handle_master_list(forged.public_key(), &master_list(9, 9, &[1])).is_err());
 }
@@ -127,12 +135,14 @@ fn a_restored_cluster_is_followed_and_the_former_one_is_left_for_good() {
     for stranger in [restored(4, vec![]), restored(3, vec![former])] {
         assert!(rules.trust.handle_master_list(ca().public_key(), &stranger).is_err());
     }
+
     rules
         .trust
         .handle_master_list(ca().public_key(), &restored(4, vec![former]))
         .expect("genuine")
         .expect("it is followed");
     assert_eq!(rules.trust.expectation().cluster, Some(successor));
+
     let actions = rules.handle_offer(&offer(&job(1, "cmd.run"), &master(1)), &Room::default());
     assert_eq!(ignored(&actions), Some(&Ignored::Refused(JobRefusal::Signer(MasterId(1)))));
     let back = rules.trust.handle_master_list(ca().public_key(), &master_list(99, 9, &[1, 2]));
@@ -146,6 +156,7 @@ fn a_refusal_is_remembered_and_repeated() {
     let full = Room { refuse: Some("the outbox is full".into()) };
     let actions = rules.handle_offer(&offer, &full);
     assert!(matches!(actions[..], [Action::Journal(_), Action::Answer(..)]), "{actions:?}");
+
     let actions = rules.handle_offer(&offer, &Room::default());
     let [Action::Answer(_, outcome)] = &actions[..] else { panic!("{actions:?}") };
     assert_eq!(outcome.kind, OutcomeKind::Refused);
@@ -164,6 +175,7 @@ fn a_job_that_did_not_reach_the_disk_is_refused_for_good_and_the_reason_is_told(
         assert_eq!(outcome.kind, OutcomeKind::Refused);
         assert!(outcome.value.to_string().contains("No space left on device"), "{outcome:?}");
     }
+
     assert!(
         rules.ledger().entries().iter().any(|entry| matches!(entry, Entry::Refused { .. })),
         "the next write has it"
@@ -181,6 +193,7 @@ fn a_lost_journal_runs_nothing_older_than_the_next_keepalive() {
     rules.handle_journal_lost();
     let old = offer(&job(10, "cmd.run"), &master(1));
     assert_eq!(ignored(&rules.handle_offer(&old, &Room::default())), Some(&Ignored::JournalLost));
+
     let actions = rules.handle_time(time(20));
     assert!(matches!(actions[..], [Action::Journal(_)]));
     assert_eq!(ignored(&rules.handle_offer(&old, &Room::default())), Some(&Ignored::TooOld));

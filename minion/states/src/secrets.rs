@@ -53,6 +53,7 @@ impl KnownSecrets {
             key: OnceLock::new(),
             kept: AtomicUsize::new(0),
         };
+
         known.hide(known.read());
         known.kept.store(known.len(), Ordering::Relaxed);
         known
@@ -83,6 +84,7 @@ impl KnownSecrets {
         all.hide(before.iter().cloned().chain(self.hidden()));
         let mut texts = all.hidden();
         let mut bytes = 0;
+
         // A run beside this call may have been given more.
         self.hide(texts.iter().cloned());
         let last_too_many = texts.iter().rposition(|text| {
@@ -93,6 +95,7 @@ impl KnownSecrets {
         if BTreeSet::from_iter(&texts) == BTreeSet::from_iter(&before) {
             return Ok(());
         }
+
         let sealed =
             Sealer::new(key).seal(CONTEXT, &serde_json::to_vec(&texts)?, draw(&SystemEntropy));
         self.dir.disk().replace(&self.dir.root().join(FILE), &sealed)

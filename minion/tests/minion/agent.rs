@@ -29,15 +29,18 @@ async fn a_pending_key_waits_in_its_session_and_works_once_accepted() {
         .await
         .expect("running");
     assert!(status.attached.is_some() && !status.subscribed);
+
     let job = cluster.job("test.ping", vec![]);
     master.offer(&job, &master.identity);
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(cluster.truth().attaches, 1, "it stays");
     assert!(cluster.truth().returns.is_empty(), "nothing runs before the key is accepted");
+
     cluster.standing.send_replace(KeyStatus::Accepted { ordinal: ORDINAL });
     ready(&minion).await;
     master.offer(&job, &master.identity);
     assert_eq!(cluster.outcome(job.jid).await.value, json!(true));
+
     let os = cluster.until("the facts", |truth| truth.facts.as_ref()?.get("os").cloned()).await;
     assert_eq!(os, json!("Debian"));
     minion.stop().await;
@@ -55,13 +58,16 @@ async fn jobs_come_by_session_and_by_fanout_and_run_once() {
         master.publish(&job, &master.identity);
         master.offer(&job, &master.identity);
     }
+
     cluster.until("the acceptance", |truth| truth.accepted.contains(&job.jid).then_some(())).await;
     assert_eq!(minion.status().running, 1);
     let outcome = cluster.outcome(job.jid).await;
     assert!(outcome.success && (3_000..3_100).contains(&outcome.duration_ms), "{outcome:?}");
+
     master.offer(&job, &master.identity);
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
+
     let left = std::fs::read_dir(dir.path().join("outbox")).expect("a directory").count();
     assert_eq!((minion.status().waiting, left), (0, 0));
     minion.stop().await;
@@ -96,12 +102,14 @@ async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
     master.offer(&small, &master.identity);
     assert!(cluster.outcome(small.jid).await.success);
     assert!(cluster.truth().wants.is_empty(), "it fits the window");
+
     let mut large = cluster.job("cmd.run", vec![json!("head -c 3000000 /dev/zero | tr '\\0' x")]);
     large.keywords.insert("timeout".into(), json!(60));
     master.offer(&large, &master.identity);
     let outcome = cluster.outcome(large.jid).await;
     assert_eq!(outcome.value.as_str().map(str::len), Some(3_000_000));
     minion.wait_for(|status| status.waiting == 0).await.expect("running");
+
     {
         let truth = cluster.truth();
         assert!(
@@ -112,6 +120,7 @@ async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
         assert!(truth.wants.len() < 10, "{:?}", truth.wants);
         assert_eq!(truth.overdrawn, 0, "nothing went that was not given");
     }
+
     minion.stop().await;
 }
 
@@ -134,9 +143,11 @@ async fn a_frozen_master_is_left_and_the_return_goes_through_another() {
         .expect("within 15 s")
         .expect("running");
     assert!(cluster.outcome(job.jid).await.success);
+
     let returns = cluster.truth().returns[&job.jid].clone();
     assert_eq!(returns.len(), 1);
     assert_ne!(returns[0].1, first);
+
     // The job offered again by the other master, which did not hear of the acceptance, does not
     // start again.
     masters[1 - at].offer(&job, &masters[0].identity);
@@ -173,10 +184,12 @@ async fn an_agent_that_stops_in_the_middle_reports_the_job_as_interrupted_once()
     master.offer(&job, &master.identity);
     cluster.until("the acceptance", |truth| truth.accepted.contains(&job.jid).then_some(())).await;
     minion.stop().await;
+
     // The executor that ran it is gone with the process that it was; a new one knows nothing.
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     let outcome = cluster.outcome(job.jid).await;
     assert_eq!(outcome.kind, OutcomeKind::Interrupted);
+
     ready(&minion).await;
     master.offer(&job, &master.identity);
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -197,6 +210,7 @@ async fn returns_wait_while_there_is_no_quorum() {
     minion.wait_for(|status| status.waiting == 5 && status.running == 0).await.expect("running");
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert!(cluster.truth().returns.is_empty() && minion.status().waiting == 5);
+
     minion.stop().await;
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
@@ -204,6 +218,7 @@ async fn returns_wait_while_there_is_no_quorum() {
     for job in &jobs {
         assert!(cluster.outcome(job.jid).await.success);
     }
+
     minion.wait_for(|status| status.waiting == 0).await.expect("running");
     assert!(cluster.truth().returns.values().all(|outcomes| outcomes.len() == 1));
     minion.stop().await;
@@ -267,6 +282,7 @@ async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed()
         "its signature is worth nothing any more"
     );
     masters[1].kill();
+
     // It is configured, so it is tried; it proves its certificate, and is not obeyed even so.
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(minion.status().attached, None);
@@ -287,6 +303,7 @@ async fn a_rejected_key_keeps_away_and_a_deleted_one_enrols_again() {
     let before = cluster.truth().attaches;
     tokio::time::sleep(Duration::from_secs(9)).await;
     assert_eq!(cluster.truth().attaches, before, "it does not hammer");
+
     cluster.standing.send_replace(KeyStatus::Pending);
     minion.wait_for(|status| status.standing == Some(KeyStatus::Pending)).await.expect("running");
     minion.stop().await;
@@ -310,6 +327,7 @@ async fn a_full_outbox_refuses_new_jobs_and_keeps_old_results() {
     minion.wait_for(|status| status.waiting == 2).await.expect("running");
     cluster.truth().refuse = None;
     assert!(cluster.outcome(first.jid).await.success);
+
     let refused = cluster.outcome(second.jid).await;
     assert_eq!(refused.kind, OutcomeKind::Refused);
     assert!(refused.value.to_string().contains("outbox_bytes_max"), "{}", refused.value);
@@ -322,6 +340,7 @@ async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
     let masters = [cluster.master(1).await, cluster.master(2).await];
     let dir = tempfile::tempdir().expect("a directory");
     let mut config = cluster.config(dir.path(), &[1, 2]);
+
     let own = |name: &str, function: &str, arguments| MineFunction {
         name: name.into(),
         function: function.into(),
@@ -329,16 +348,19 @@ async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
         keywords: Map::new(),
         readers: None,
     };
+
     config.mine_functions =
         vec![own("version", "test.version", vec![]), own("hello", "test.echo", vec![json!("hi")])];
     let minion = cluster.minion(config);
     let first = ready(&minion).await.attached.expect("attached").master;
     cluster.until("both values", |truth| (truth.mine.len() == 2).then_some(())).await;
     assert_eq!(cluster.truth().mine["hello"].1, Some(json!("hi")));
+
     let at = usize::from(first == MasterId(2));
     let send = cluster.job("mine.send", vec![json!("test.echo"), json!("one")]);
     masters[at].offer(&send, &masters[0].identity);
     assert_eq!(cluster.outcome(send.jid).await.value, json!(true));
+
     let stamp = cluster.truth().mine["test.echo"].0;
     masters[at].kill();
     minion
@@ -350,9 +372,11 @@ async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
     masters[1 - at].offer(&send, &masters[0].identity);
     assert_eq!(cluster.outcome(send.jid).await.value, json!(true));
     assert!(cluster.truth().mine["test.echo"].0 > stamp);
+
     let get = cluster.job("mine.get", vec![json!("*"), json!("test.echo")]);
     masters[1 - at].offer(&get, &masters[0].identity);
     assert_eq!(cluster.outcome(get.jid).await.value, json!({"web-1": "two"}));
+
     let flush = cluster.job("mine.flush", vec![]);
     masters[1 - at].offer(&flush, &masters[0].identity);
     assert_eq!(cluster.outcome(flush.jid).await.value, json!(true));
@@ -374,6 +398,7 @@ async fn grains_are_set_kept_and_reported() {
         cluster.truth().facts.as_ref().and_then(|facts| facts.get("role").cloned()),
         Some(json!("web"))
     );
+
     minion.stop().await;
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
@@ -397,9 +422,11 @@ async fn running_jobs_are_seen_and_ended() {
     master.offer(&find, &master.identity);
     let found = cluster.outcome(find.jid).await.value;
     assert_eq!((&found["fun"], &found["jid"]), (&json!("test.sleep"), &json!(long.jid)));
+
     let kill = cluster.job("saltutil.kill_job", vec![json!(long.jid)]);
     master.offer(&kill, &master.identity);
     assert!(cluster.outcome(kill.jid).await.value.to_string().contains("Signal 15 sent"));
+
     let ended = cluster.outcome(long.jid).await;
     assert!(!ended.success && ended.value.to_string().contains("kill_job"), "{ended:?}");
     let running = cluster.job("saltutil.running", vec![]);
@@ -419,6 +446,7 @@ async fn unknown_functions_and_wrong_arguments_come_back_in_words() {
     master.offer(&unknown, &master.identity);
     let outcome = cluster.outcome(unknown.jid).await;
     assert_eq!((outcome.value, outcome.retcode), (json!("'no.such_fn' is not available."), 254));
+
     for (function, arguments, expect) in [
         ("test.sleep", vec![], "length is missing"),
         ("cmd.run", vec![json!("ls"), json!({"a": 1})], "cwd has to be a text, not {"),
@@ -431,5 +459,6 @@ async fn unknown_functions_and_wrong_arguments_come_back_in_words() {
         let text = outcome.value.to_string();
         assert!(!outcome.success && text.contains(expect) && text.contains("Usage: "), "{text}");
     }
+
     minion.stop().await;
 }

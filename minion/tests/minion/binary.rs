@@ -15,6 +15,7 @@ fn program() -> Command {
     {
         command.env_remove(name);
     }
+
     command.stdin(Stdio::null());
     command
 }
@@ -53,6 +54,7 @@ fn wrong_configurations_end_with_78_and_one_line() {
         assert_eq!(output.status.code(), Some(78), "{text}");
         assert!(!data.exists(), "no trace left of {yaml}");
     }
+
     let output = program().args(["run", "-c", "/nowhere/minion.yaml"]).output().expect("ran");
     assert!(complaint(&output).contains("/nowhere/minion.yaml"));
     assert_eq!(output.status.code(), Some(78));
@@ -132,30 +134,36 @@ fn functions_answer_in_salts_shapes() {
         call(&["grains.item", "kernel", "nothing"]).0,
         json!({"kernel": "Linux", "nothing": ""})
     );
+
     let (text, code) = call(&["cmd.run"]);
     assert!(
         code == 1
             && text.to_string().contains("cmd is missing")
             && text.to_string().contains("cmd.run(cmd, cwd=None")
     );
+
     let (load, _) = call(&["status.loadavg"]);
     assert!(load["1-min"].is_number() && load["15-min"].is_number(), "{load}");
     let (memory, _) = call(&["status.meminfo"]);
     assert_eq!(memory["MemTotal"]["unit"], json!("kB"));
+
     let (disks, _) = call(&["status.diskusage", "/"]);
     assert!(disks["/"]["total"].as_u64() > Some(0), "{disks}");
     let (up, _) = call(&["status.uptime"]);
     assert!(up["seconds"].as_i64() > Some(0) && up["since_iso"].is_string(), "{up}");
+
     let (processes, _) = call(&["status.procs"]);
     assert!(
         processes["1"]["cmd"].is_string() && processes["1"]["user"].is_string(),
         "{}",
         processes["1"]
     );
+
     let (interfaces, _) = call(&["network.interfaces"]);
     assert_eq!(interfaces["lo"]["inet"][0]["address"], json!("127.0.0.1"));
     let (addresses, _) = call(&["network.ip_addrs", "include_loopback=true", "cidr=127.0.0.0/8"]);
     assert_eq!(addresses, json!(["127.0.0.1"]));
+
     let (names, _) = call(&["sys.list_functions", "test"]);
     assert!(
         names
@@ -163,6 +171,7 @@ fn functions_answer_in_salts_shapes() {
             .is_some_and(|names| names.contains(&json!("test.ping")) && names.len() == 9),
         "{names}"
     );
+
     assert!(
         call(&["sys.doc", "cmd.run"]).0["cmd.run"]
             .as_str()
@@ -187,6 +196,7 @@ fn commands_run_as_they_are_told() {
     assert_eq!(call(&["cmd.run", "echo $0", "shell=/bin/bash"]).0, json!("/bin/bash"));
     assert_eq!(call(&["cmd.run", "echo 'a  b'", "python_shell=False"]).0, json!("a  b"));
     assert_eq!(call(&["cmd.run_all", "kill -9 $$"]).0["retcode"], json!(-9));
+
     let (text, code) = call(&["cmd.run", "ls", "cwd=/nowhere"]);
     assert!(code == 1 && text.to_string().contains("/nowhere"), "{text}");
     let (text, code) = call(&["cmd.run", "", "python_shell=False"]);
@@ -197,6 +207,7 @@ fn commands_run_as_they_are_told() {
 async fn a_timeout_ends_the_command_and_its_children() {
     let root = tempfile::tempdir().expect("a directory");
     let child = root.path().join("child");
+
     // The child ignores the polite signal.
     let command = format!(
         "(trap '' TERM; sleep 600) & echo $! > {}; echo begun; wait; sleep 600",
@@ -208,6 +219,7 @@ async fn a_timeout_ends_the_command_and_its_children() {
         code == 1 && text.starts_with("begun\n") && text.contains("Timed out after 3.5 seconds"),
         "{text}"
     );
+
     let pid = std::fs::read_to_string(&child).expect("written");
     let status = format!("/proc/{}/status", pid.trim());
     let mut gone = false;
@@ -219,6 +231,7 @@ async fn a_timeout_ends_the_command_and_its_children() {
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+
     assert!(gone, "the child {pid} still runs");
 }
 
@@ -227,6 +240,7 @@ fn output_is_limited_and_says_what_was_cut() {
     let root = tempfile::tempdir().expect("a directory");
     std::fs::write(root.path().join("minion.yaml"), "output_bytes_max: 2048\nid: a\n")
         .expect("written");
+
     let output = program()
         .args(["call", "-o", "json", "-c"])
         .arg(root.path().join("minion.yaml"))

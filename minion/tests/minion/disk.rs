@@ -106,6 +106,7 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
         for job in [&refused, &ping, &refused] {
             master.offer(job, &master.identity);
         }
+
         let outcome = cluster.outcome(refused.jid).await;
         assert_eq!(outcome.kind, OutcomeKind::Refused, "{kind}");
         let told = outcome.value.to_string();
@@ -114,12 +115,15 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
             "{told}"
         );
         assert!(cluster.outcome(ping.jid).await.success, "pure functions need no journal");
+
         disk.heal();
         let taken = cluster.job("test.sleep", vec![json!(0)]);
         [&refused, &taken].iter().for_each(|job| master.offer(job, &master.identity));
         assert!(cluster.outcome(taken.jid).await.success, "{kind}: it works again");
+
         at_rest(&minion).await;
         minion.stop().await;
+
         // The refusal is in the journal by now: the next life does not run the job either.
         let minion = cluster.minion(config);
         ready(&minion).await;
@@ -141,18 +145,22 @@ async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_re
     let minion = cluster.minion_on(cluster.config(root.path(), &[1]), Arc::new(disk.clone()));
     ready(&minion).await;
     disk.refuse("outbox", ErrorKind::StorageFull);
+
     // The agent carries this one out itself, and writes its outcome.
     let inside = cluster.job("grains.setval", vec![json!("role"), json!("web")]);
+
     // The executor writes this one's; the agent has to remove it once it is committed.
     let outside = cluster.job("test.sleep", vec![json!(0)]);
     [&inside, &outside].iter().for_each(|job| master.offer(job, &master.identity));
     assert!(cluster.outcome(outside.jid).await.success);
+
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert!(
         !cluster.truth().returns.contains_key(&inside.jid),
         "it is not on disk, so no master hears of it"
     );
     assert_eq!(minion.status().running, 1, "it is kept");
+
     disk.heal();
     assert_eq!(cluster.outcome(inside.jid).await.value, json!({"role": "web"}));
     at_rest(&minion).await;
@@ -181,9 +189,11 @@ async fn what_is_committed_while_the_journal_cannot_be_written_goes_once_it_can(
     minion.wait_for(|status| status.running == 1).await.expect("running");
     disk.refuse("journal", ErrorKind::ReadOnlyFilesystem);
     assert!(cluster.outcome(job.jid).await.success, "its outcome needs no journal to travel");
+
     tokio::time::sleep(Duration::from_secs(5)).await;
     let kept = || root.path().join("outbox").join(job.jid.to_string()).exists();
     assert!(kept(), "what the journal does not call settled stays on disk");
+
     disk.heal();
     let gone = async {
         while kept() {
@@ -213,6 +223,7 @@ async fn a_supervisor_keeps_the_result_until_the_outbox_takes_it() {
     let marks = root.path().join("marks");
     let job = cluster
         .job("cmd.run", vec![json!(format!("echo start >> {}; echo done", marks.display()))]);
+
     // Where the result is written before it gets its name stands a directory.
     let way = root.path().join("outbox").join(format!("{}.tmp~", job.jid));
     std::fs::create_dir(&way).expect("made");
@@ -226,14 +237,17 @@ async fn a_supervisor_keeps_the_result_until_the_outbox_takes_it() {
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(!cluster.truth().returns.contains_key(&job.jid));
     assert_eq!(minion.status().running, 1);
+
     // Not even the agent's death loses it.
     minion.stop().await;
     let minion = supervised(&cluster, root.path()).await;
     assert_eq!(minion.status().running, 1, "its supervisor lives");
+
     std::fs::remove_dir(&way).expect("removed");
     let outcome = cluster.outcome(job.jid).await;
     assert_eq!((outcome.kind, outcome.value), (OutcomeKind::Finished, json!("done")));
     assert_eq!(std::fs::read_to_string(&marks).expect("read"), "start\n");
+
     at_rest(&minion).await;
     minion.stop().await;
 }
@@ -266,6 +280,7 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
     let marks = root.path().join("marks");
     let mut minion = supervised(&cluster, root.path()).await;
     let mut jobs = Vec::new();
+
     // Each round leaves a result in the outbox, stops, bends one file, and starts again.
     for (round, name) in ["outbox", "started", "lock", "journal"].into_iter().enumerate() {
         cluster.truth().refuse = Some(saltern_wire::session::CallError::NoQuorum);
@@ -290,6 +305,7 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
             // A lock is empty.
             None => bytes.push(b'?'),
         }
+
         std::fs::write(&path, &bytes).expect("bent");
         cluster.truth().refuse = None;
         minion = supervised(&cluster, root.path()).await;
@@ -298,6 +314,7 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
         let expect =
             if name == "outbox" { OutcomeKind::Interrupted } else { OutcomeKind::Finished };
         assert_eq!(outcome.kind, expect, "{name}: {outcome:?}");
+
         master.offer(&job, &master.identity);
         at_rest(&minion).await;
         jobs.push(job.jid);
@@ -311,10 +328,12 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
             "{name}"
         );
     }
+
     let ping = cluster.job("test.ping", vec![]);
     master.offer(&ping, &master.identity);
     cluster.outcome(ping.jid).await;
     assert_eq!(std::fs::read_to_string(&marks).expect("read"), "0\n1\n2\n3\n", "each started once");
+
     {
         let truth = cluster.truth();
         // A damaged journal may have lost that an older job was settled: then the truth, which
@@ -326,5 +345,6 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
             );
         }
     }
+
     minion.stop().await;
 }

@@ -37,6 +37,7 @@ impl Master {
             objects.push((name, object.clone()));
             object.id().expect("an id")
         };
+
         for (name, content) in files {
             let id = add(
                 ObjectName::Path((*name).into()),
@@ -44,6 +45,7 @@ impl Master {
             );
             dir.entries.insert((*name).into(), Entry { kind: EntryKind::File, id });
         }
+
         let files = add(ObjectName::Path(String::new()), dir.to_object());
         let tree = add(ObjectName::Root, Root { files, modes: None }.to_object());
         let commit = add(
@@ -71,6 +73,7 @@ impl Masters for Master {
         let Request::Master(Call::Files(FileCall::Read(read))) = request else {
             panic!("{request:?}")
         };
+
         let part = |name: &ObjectName| {
             let name = &if let ObjectName::Path(path) = name {
                 ObjectName::Path(path.trim_matches('/').into())
@@ -84,6 +87,7 @@ impl Masters for Master {
                 body: content[read.offset as usize..].iter().take(read.length).copied().collect(),
             }
         };
+
         let mut parts = read.objects.iter().map(part).collect();
         let answered =
             (self.fault)(&read, &mut parts).map(|()| Answer::Files(FileAnswer::Parts(parts)));
@@ -108,6 +112,7 @@ fn what_is_lacking_comes_in_one_message_and_an_unchanged_tree_in_none() {
             .expect("fetched");
         master.take_reads().iter().map(|read| read.objects.len()).collect::<Vec<_>>()
     };
+
     assert_eq!(asked_for(b"3"), [1, 1, 1, 3], "commit, root, directory, files");
     assert!(asked_for(b"3").is_empty());
     assert_eq!(asked_for(b"4"), [1, 1, 1, 1]);
@@ -136,6 +141,7 @@ fn a_wrong_answer_is_an_error_and_no_absent_file() {
             "the master sent other bytes",
         ),
     ];
+
     for (fault, says) in faults {
         let dir = tempfile::tempdir().expect("a directory");
         let error = Master::of(&[], fault)
@@ -154,6 +160,7 @@ fn the_next_call_continues_a_broken_transfer_also_in_shorter_parts() {
         if read.offset < 1 << 20 { Ok(()) } else { Err("gone".into()) }
     });
     assert!(breaks.remote(dir.path(), u64::MAX).read("base", "a").is_err());
+
     let slow = Master::of(&[("a", &content)], |_, parts| {
         parts[0].body.truncate(50_000);
         Ok(())
@@ -171,9 +178,11 @@ fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
     let content = large();
     let master = Master::of(&[("a", &content), ("b", b"small")], SOUND);
     master.remote(dir.path(), u64::MAX).file("base", "b").expect("fetched");
+
     // It adds nothing itself.
     let first = master.remote(dir.path(), 0);
     let in_use = first.file("base", "b").expect("fetched").expect("there");
+
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
@@ -184,6 +193,7 @@ fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
             });
         }
     });
+
     assert_eq!(
         master
             .take_reads()
@@ -192,6 +202,7 @@ fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
             .count(),
         1
     );
+
     assert!(in_use.exists());
     drop(first);
     assert!(!in_use.exists(), "the last call keeps the bound");
@@ -231,6 +242,7 @@ fn the_next_agent_gets_no_call_that_might_act_twice() {
                     .expect("answered");
             }
         });
+
         let call = Invocation {
             function: function.into(),
             arguments: vec![argument.into()],
@@ -238,11 +250,13 @@ fn the_next_agent_gets_no_call_that_might_act_twice() {
         };
         Socket::of(dir.path()).call_agent(call)
     };
+
     for (function, argument) in
         [("mine.get", "*"), ("mine.send", "network.ip_addrs"), ("mine.delete", "a")]
     {
         assert_eq!(at_a_dying_agent(function, argument), Ok(true.into()), "{function}");
     }
+
     for (function, argument) in [("mine.send", "cmd.run"), ("mine.update", "")] {
         assert!(
             at_a_dying_agent(function, argument)

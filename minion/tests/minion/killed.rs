@@ -32,8 +32,10 @@ impl Process {
             config.ca_fingerprint.expect("set"),
             root.join("data").display()
         );
+
         let path = root.join("minion.yaml");
         std::fs::write(&path, yaml).expect("written");
+
         let mut command = Command::new(env!("CARGO_BIN_EXE_saltern-minion"));
         let command = command
             .args(["run", "-c"])
@@ -110,6 +112,7 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
         master.publish(job, &master.identity);
         master.offer(job, &master.identity);
     }
+
     cluster.until("both accepted", |truth| (truth.accepted.len() == 2).then_some(())).await;
     cluster
         .until("both started", |_| {
@@ -125,13 +128,16 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
     for job in [&survives, &dies] {
         master.offer(job, &master.identity);
     }
+
     let outcome = cluster.outcome(survives.jid).await;
     assert_eq!((outcome.kind, outcome.value), (OutcomeKind::Finished, json!("end")));
     assert_eq!(cluster.outcome(dies.jid).await.kind, OutcomeKind::Interrupted);
+
     again.kill_9();
     let _third = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
     assert_eq!(std::fs::read_to_string(&marks).expect("read"), "start\n", "started once");
+
     let truth = cluster.truth();
     assert!(
         [&survives, &dies].iter().all(|job| truth.returns[&job.jid].len() == 1),
@@ -159,6 +165,7 @@ const fn death(
 async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at_most_and_says_what_became_of_it()
  {
     use OutcomeKind::{Finished, Interrupted};
+
     let deaths = [
         // The job is not in the journal yet: it is offered again and runs.
         death("journal.append.before", &[Finished], &[1]),
@@ -175,11 +182,13 @@ async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at
         death("outbox.remove.before", &[Finished], &[1]),
         death("outbox.remove.after", &[Finished], &[1]),
     ];
+
     let mut cluster = Cluster::on_loopback(&[1]);
     let master = cluster.master(1).await;
     for Death { point, kinds, runs } in deaths {
         let root = tempfile::tempdir().expect("a directory");
         let marks = root.path().join("marks");
+
         let mut minion = Process::start_with(&cluster, root.path(), &format!("{point}=abort"));
         let job = cluster
             .job("cmd.run", vec![json!(format!("echo run >> {}; echo done", marks.display()))]);
@@ -187,6 +196,7 @@ async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at
         for _ in 0..600 {
             master.offer(&job, &master.identity);
             tokio::time::sleep(Duration::from_millis(50)).await;
+
             // Who dies is the agent, or its supervisor: then the agent lives and tells what it
             // left.
             died = minion.0.try_wait().expect("ours").is_some()
@@ -195,6 +205,7 @@ async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at
                 break;
             }
         }
+
         assert!(died, "{point}: nothing died");
         minion.kill_9();
         let _again = Process::start(&cluster, root.path());
@@ -203,6 +214,7 @@ async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at
         let outcome = cluster.outcome(job.jid).await;
         answers(&mut cluster, &master).await;
         assert!(kinds.contains(&outcome.kind), "{point}: {outcome:?}");
+
         let ran = std::fs::read_to_string(&marks).unwrap_or_default().lines().count();
         assert!(runs.contains(&ran), "{point}: ran {ran} times");
         assert_eq!(cluster.truth().returns[&job.jid].len(), 1, "{point}: one outcome");
@@ -218,6 +230,7 @@ async fn a_minion_without_file_descriptors_refuses_jobs_by_name_and_recovers_by_
     answers(&mut cluster, &master).await;
     let pid = Pid::from_raw(i32::try_from(minion.0.id()).expect("a pid"));
     let before = getrlimit(Resource::Nofile);
+
     // The limit is for numbers, not for how many there are: from the lowest free one on, what is
     // open stays open and nothing else can be opened. Some are taken for a moment only.
     let is_free =
@@ -227,6 +240,7 @@ async fn a_minion_without_file_descriptors_refuses_jobs_by_name_and_recovers_by_
         lowest = lowest.min((0..).find(is_free).expect("there is an end"));
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+
     prlimit(pid, Resource::Nofile, Rlimit { current: Some(lowest), ..before }).expect("ours");
     let refused =
         cluster.job("cmd.run", vec![json!(format!("echo run >> {}/marks", root.path().display()))]);
@@ -234,12 +248,14 @@ async fn a_minion_without_file_descriptors_refuses_jobs_by_name_and_recovers_by_
     let outcome = cluster.outcome(refused.jid).await;
     let told = outcome.value.to_string();
     assert!(!outcome.success && told.contains("Too many open files"), "{outcome:?}");
+
     answers(&mut cluster, &master).await;
     prlimit(pid, Resource::Nofile, before).expect("ours");
     let taken = cluster.job("cmd.run", vec![json!("echo done")]);
     for job in [&refused, &taken] {
         master.offer(job, &master.identity);
     }
+
     assert_eq!(cluster.outcome(taken.jid).await.value, json!("done"));
     assert!(!root.path().join("marks").exists(), "what was refused never runs");
     assert_eq!(cluster.truth().returns[&refused.jid].len(), 1);
@@ -252,6 +268,7 @@ async fn an_idle_minion_is_small() {
     let root = tempfile::tempdir().expect("a directory");
     let minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
+
     // A release build is to have 12 MiB with its program, which `ops/bench fleet` measures. How
     // many pages of a program without optimisation are resident says nothing about it; what it
     // holds by itself does.
@@ -271,6 +288,7 @@ async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
     };
     let mut minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
+
     for (function, argument, says) in [
         ("state.apply", "a", "this master has no files"),
         ("mine.send", "pillar.items", "runs only as a job or call of its own"),
@@ -280,6 +298,7 @@ async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
         let value = cluster.outcome(job.jid).await.value;
         assert!(value.to_string().contains(says), "{value}");
     }
+
     minion.kill_9();
 
     std::fs::create_dir(root.path().join("minion.d")).expect("made");
@@ -290,6 +309,7 @@ async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
          pillar_roots: {base: [TMP]}\n\
          grains: {role: web}",
     );
+
     let waits =
         "echo first >> TMP/log; while [ -e TMP -a ! -e TMP/gate ]; do sleep 0.02; done: cmd.run\n";
     write("a.sls", &[waits, "echo {{ grains.role }} >> TMP/log: cmd.run\n"].concat());

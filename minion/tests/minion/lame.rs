@@ -45,6 +45,7 @@ async fn a_minion_stays_while_no_master_has_a_quorum_and_works_once_one_has() {
     for master in &masters {
         cluster.truth().lame.insert(master.id, Lame::NoQuorum);
     }
+
     let before = cluster.truth().attaches;
     tokio::time::sleep(Duration::from_secs(55)).await;
     assert!(
@@ -52,6 +53,7 @@ async fn a_minion_stays_while_no_master_has_a_quorum_and_works_once_one_has() {
         "it has seen both and stays: {}",
         cluster.truth().attaches - before
     );
+
     let now = minion.status().attached.expect("attached").master;
     let job = cluster.job("test.sleep", vec![json!(0)]);
     masters[usize::from(now == MasterId(2))].offer(&job, &masters[0].identity);
@@ -59,6 +61,7 @@ async fn a_minion_stays_while_no_master_has_a_quorum_and_works_once_one_has() {
     cluster.truth().lame.clear();
     assert!(cluster.outcome(job.jid).await.success);
     assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
+
     let _ = first;
     minion.stop().await;
 }
@@ -73,11 +76,13 @@ async fn a_master_that_says_or_grants_nothing_is_left() {
         let first = minion.wait_for(|status| status.attached.is_some()).await.expect("running");
         let first = first.attached.expect("attached").master;
         minion.stop().await;
+
         // Its choice does not depend on the run: it comes back to the same one.
         cluster.truth().lame.insert(first, lame);
         let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
         let status = minion.wait_for(|status| status.attached.is_some()).await.expect("running");
         assert_eq!(status.attached.expect("attached").master, first);
+
         listens(&minion, |master| master != first, 20).await;
         minion.stop().await;
     }
@@ -92,6 +97,7 @@ async fn a_master_that_takes_no_call_is_left_and_the_outcome_goes_through_anothe
         masters[usize::from(first == MasterId(2))].offer(&job, &masters[0].identity);
         listens(&minion, |master| master != first, 45).await;
         assert!(cluster.outcome(job.jid).await.success, "{lame:?}");
+
         let returns = cluster.truth().returns[&job.jid].clone();
         assert_eq!(returns.len(), 1, "{lame:?}");
         assert_ne!(returns[0].1, first, "{lame:?}");

@@ -27,6 +27,7 @@ fn ask_salt(questions: &[Value]) -> Vec<Value> {
         Command::new(reference("setup")).stdout(Stdio::null()).status().expect("runs").success(),
         "no stock Salt"
     );
+
     let mut input = tempfile::NamedTempFile::new().expect("a file");
     questions.iter().for_each(|question| writeln!(input, "{question}").expect("written"));
     let output = Command::new(reference("salt-side"))
@@ -102,6 +103,7 @@ fn surroundings(tree: &Path) -> Value {
         // installed.
         around["options"] = json!({"disable_modules": ["postgres"]});
     }
+
     match PILLARS
         .iter()
         .map(|place| tree.join(place.replace("NAME", &name)))
@@ -113,6 +115,7 @@ fn surroundings(tree: &Path) -> Value {
         }
         None => {}
     }
+
     around
 }
 
@@ -130,6 +133,7 @@ fn compare(tree: &Path) -> [(&'static str, Tally); 3] {
     };
     let names: Vec<&Value> = list(&listed["value"]).iter().filter(is_state).collect();
     assert!(!names.is_empty(), "{}: {listed}", tree.display());
+
     // A question for each SLS, since Salt keeps what templates change in the pillar from one to the
     // next.
     let lows: Vec<Value> =
@@ -153,6 +157,7 @@ fn compare(tree: &Path) -> [(&'static str, Tally); 3] {
             templates.push(own);
         }
     }
+
     let renders = [question(json!({"do": "render", "sls": names}))];
     [
         ("rendered", tally(&renders, &ask_salt(&renders), "sls", "data")),
@@ -184,6 +189,7 @@ fn public_trees_render_and_compile_as_in_salt() {
         std::fs::read_dir(dir).expect("a directory").flatten().map(|entry| entry.path()).collect();
     trees.sort();
     assert!(!trees.is_empty(), "SALTERN_FORMULAS is empty");
+
     let mut all = Vec::new();
     for tree in trees {
         let name = tree.file_name().expect("a name").to_string_lossy();
@@ -196,6 +202,7 @@ fn public_trees_render_and_compile_as_in_salt() {
             all.extend(different.iter().map(|how| format!("{name}, {what}: {how}")));
         }
     }
+
     assert!(all.is_empty(), "{}", all.join("\n"));
 }
 
@@ -210,8 +217,10 @@ fn random_sls() -> impl Strategy<Value = String> {
             "fail_without_changes",
         ][..],
     );
+
     let kinds = "require require_any watch watch_any onchanges onchanges_any onfail onfail_any \
                  onfail_all listen require_in watch_in onchanges_in onfail_in listen_in prereq";
+
     let extras = [
         json!({"order": 1}),
         json!({"order": "last"}),
@@ -219,6 +228,7 @@ fn random_sls() -> impl Strategy<Value = String> {
         json!({"names": ["b", "a"]}),
         json!({"unless": "true"}),
     ];
+
     let requisites =
         vec((select(kinds.split(' ').collect::<Vec<_>>()), vec(1..6_usize, 1..3)), 0..3);
     let states = vec((functions, requisites, 0..15_usize), 20).prop_map(move |states| {
@@ -231,6 +241,7 @@ fn random_sls() -> impl Strategy<Value = String> {
                 let others = distances.iter().map(|distance| {
                     if forward { at + distance } else { at.wrapping_sub(*distance) }
                 });
+
                 // The target of a prereq has no requisites: one on the state that waits for its
                 // trial would close a circle.
                 let prefix = if *kind == "prereq" { "plain" } else { "state" };
@@ -242,6 +253,7 @@ fn random_sls() -> impl Strategy<Value = String> {
                         .collect(),
                 )
             });
+
             let arguments =
                 requisites.collect::<Map>().into_iter().map(|(kind, others)| json!({kind: others}));
             let arguments: Value = arguments.chain(extras.get(*extra).cloned()).collect();
@@ -250,8 +262,10 @@ fn random_sls() -> impl Strategy<Value = String> {
                 format!("plain{at}: test.{function}\n"),
             ]
         };
+
         states.iter().enumerate().flat_map(declare).collect::<Vec<_>>()
     });
+
     states.prop_shuffle().prop_map(|lines| lines.concat())
 }
 
@@ -263,6 +277,7 @@ fn random_requisites_give_salts_order_and_results() {
         json!({"do": "apply", "sls": ["a"], "test": round % 4 == 0, "files": {"a.sls": sls}, "timeout_s": 600})
     });
     let questions: Vec<Value> = questions.collect();
+
     // Salt lists requisites in comments and changes in the order of a set.
     let outline = |answer: &Value| -> Value {
         let line = |state: &Value| {
@@ -276,6 +291,7 @@ fn random_requisites_give_salts_order_and_results() {
         };
         list(&answer["states"]).iter().map(line).collect()
     };
+
     for (question, salt) in questions.iter().zip(ask_salt(&questions)) {
         assert!(list(&salt["states"]).len() >= 40, "{salt}");
         let different = difference(&outline(&salt), &outline(&answer(question)));

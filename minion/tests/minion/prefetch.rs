@@ -61,6 +61,7 @@ fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
         "{{/first: {{file.managed: [contents: a, reload_modules: True]}},\n ping: {{module.run: \
          [test.ping: []]}},\n /last: {{{state}}}}}"
     );
+
     let files =
         Master::of(&[&FILES[..], more_files, &[("run.sls", sls.as_bytes())]].concat(), SOUND);
     let first = root.path().join("first");
@@ -70,6 +71,7 @@ fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
         revisions: Some(files.revisions()),
         ..Site::local(root.path().join("data"))
     };
+
     let context = Context {
         id: MinionId::new("web").expect("an id"),
         job: None,
@@ -77,6 +79,7 @@ fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
         clock: Arc::new(SystemClock::new()),
         output_bytes_max: 1 << 20,
     };
+
     let call = Invocation {
         function: "state.apply".into(),
         arguments: vec!["run".into()],
@@ -84,12 +87,14 @@ fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
     };
     let returned =
         Engine::at(context, StateSettings::default(), site).call(&call).expect("a return");
+
     let fetched = files
         .take_reads()
         .into_iter()
         .filter(|read| read.length > 0)
         .flat_map(|read| read.objects)
         .collect();
+
     Ran {
         began: first.exists(),
         retcode: returned.retcode,
@@ -134,6 +139,7 @@ fn a_run_that_lacks_something_does_not_start_and_says_where() {
         ("file.recurse: [source: 'salt://', template: jinja]", broken),
         ("cmd.script: [name: 'salt://broken.jinja --flag', template: jinja]", broken),
     ];
+
     let wrong = cases.into_iter().filter_map(|(state, cause)| {
         let Ran { began, said, .. } = run(state, &[]);
         (began || !said.contains("run.sls:3") || !said.contains(cause)).then_some(said)
@@ -160,6 +166,7 @@ fn a_run_that_has_started_needs_no_master() {
         "cmd.script: [name: 'salt://script --flag']",
         "cmd.wait_script: [name: 'salt://absent']",
     ];
+
     let failed = states.into_iter().map(|state| run(state, &[])).filter(|ran| ran.retcode != 0);
     assert_eq!(failed.map(|ran| ran.said).collect::<Vec<_>>(), [""; 0]);
 }

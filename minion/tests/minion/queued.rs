@@ -21,6 +21,7 @@ async fn a_starting_minion_stays_with_a_master_that_offers_hundreds_of_jobs() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     assert!(cluster.outcome(first.jid).await.success);
+
     master.offer(&last, &master.identity);
     assert!(
         cluster.outcome(last.jid).await.success,

@@ -25,10 +25,12 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     ready(&minion).await;
     cluster.publish_master_list(2, 5, &[1, 2]);
+
     // Time goes on once every task is idle: the minion knows the master list before the first
     // offer.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let stranger = Identity::from_seed([99; 32]);
+
     let mut make = |change: &dyn Fn(&mut Job)| {
         let mut job =
             cluster.job("cmd.run", vec![json!(format!("touch {}/ran", dir.path().display()))]);
@@ -36,15 +38,18 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
         change(&mut job);
         job
     };
+
     let forged = make(&|_| {});
     let foreign = make(&|job| job.cluster = ClusterId::from_bytes([9; 16]));
     let unknown = make(&|job| job.master = MasterId(9));
     let old = make(&|job| job.generation = 1);
     let late = make(&|_| {});
+
     // Its arguments are changed after it was signed.
     let changed = make(&|_| {});
     let mut other = changed.clone();
     other.arguments = vec![json!("rm -rf /")];
+
     let good = make(&|job| (job.function, job.arguments) = ("test.ping".into(), vec![]));
     for master in &masters {
         for _ in 0..3 {
@@ -60,8 +65,10 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
         }
         master.offer(&good, &masters[0].identity);
     }
+
     cluster.outcome(good.jid).await;
     cluster.publish_master_list(2, 1, &[1, 2]);
+
     let expect = [
         ("job_signature", 6),
         ("job_of_other_cluster", 3),
@@ -70,6 +77,7 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
         ("job_expired", 3),
         ("master_list_older", 1),
     ];
+
     // The two masters use separate links: the answer through one says nothing of what the other one
     // still carries.
     let mut counts = Value::Null;
@@ -80,6 +88,7 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
         let mut ask = cluster.job("status.refusals", vec![]);
         ask.generation = 2;
         masters.iter().for_each(|master| master.offer(&ask, &masters[0].identity));
+
         // These masters offer once; what is lost while the minion changes between them is asked
         // again.
         let Ok(outcome) =
@@ -87,14 +96,17 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
         else {
             continue;
         };
+
         counts = outcome.value;
         if expect.iter().all(|(reason, least)| count(&counts, reason) >= *least) {
             break;
         }
     }
+
     for (reason, exactly) in expect {
         assert_eq!(count(&counts, reason), exactly, "{reason}: {counts}");
     }
+
     assert!(!dir.path().join("ran").exists(), "nothing of it ran");
     assert_eq!(cluster.truth().accepted.len(), 0, "nothing of it was taken");
     minion.stop().await;

@@ -65,6 +65,7 @@ async fn a_killed_master_is_replaced_by_the_second_session_at_once_with_a_job_in
     assert!(cluster.outcome(job.jid).await.success);
     assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
     assert_eq!(cluster.truth().returns[&job.jid][0].1, standby);
+
     let moved = SessionRole::Primary { moved: Some(MoveReason::Lost) };
     assert!(cluster.truth().roles.contains(&(standby, moved)), "{:?}", cluster.truth().roles);
     let again = ready(&minion).await;
@@ -88,6 +89,7 @@ async fn a_frozen_master_is_left_sooner_with_a_second_session_and_at_once_when_o
         if push {
             of(&masters, standby).tell_standbys(ToMinion::Promote { peer: primary, slot_ms: 200 });
         }
+
         attached_to(&minion, standby).await;
         let away = clock.monotonic() - frozen;
         let most = if push { Duration::from_millis(1_500) } else { Duration::from_millis(6_500) };
@@ -108,6 +110,7 @@ async fn a_master_that_is_called_dead_and_answers_is_kept() {
     for peer in [primary, standby, MasterId(9)] {
         of(&masters, standby).tell_standbys(ToMinion::Promote { peer, slot_ms: 0 });
     }
+
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!((primary_of(&minion.status()), standby_of(&minion.status())), (primary, standby));
     minion.stop().await;
@@ -123,6 +126,7 @@ async fn a_move_reaches_the_new_master_before_it_leaves_the_old_one() {
     let primary = primary_of(&before);
     let standby = standby_of(&before);
     let third = MasterId(6 - primary.0 - standby.0);
+
     let follow = minion.watch();
     let gaps = tokio::spawn(async move {
         let mut follow = follow;
@@ -133,8 +137,10 @@ async fn a_move_reaches_the_new_master_before_it_leaves_the_old_one() {
         }
         gaps
     });
+
     let job = cluster.job("test.sleep", vec![json!(2)]);
     of(&masters, primary).offer(&job, &masters[0].identity);
+
     // To the master of the second session, to one that it has no session with, and back.
     for to in [standby, third, primary] {
         let now = primary_of(&minion.status());
@@ -142,6 +148,7 @@ async fn a_move_reaches_the_new_master_before_it_leaves_the_old_one() {
         of(&masters, now).tell(wish);
         attached_to(&minion, to).await;
     }
+
     assert!(cluster.outcome(job.jid).await.success);
     assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
     minion.stop().await;
@@ -188,12 +195,14 @@ async fn a_move_to_a_master_that_has_a_queue_goes_on_at_the_slot_or_is_given_up(
         let standby = standby_of(&before);
         let third = MasterId(6 - primary.0 - standby.0);
         let ticket = Some(Ticket { number: 7, secret: [7; 16] });
+
         // Who gave up and is asked again finds the same queue.
         let told = if moves { 1 } else { 2 };
         cluster.truth().slots.extend(vec![(third, Slot { wait_ms, ticket }); told]);
         let wish = ToMinion::Move { to: Some(third), reason: MoveReason::Asked, within_ms: 10_000 };
         of(&masters, primary).tell(wish.clone());
         tokio::time::sleep(Duration::from_secs(2)).await;
+
         // Asked again meanwhile, it does not come before its slot.
         of(&masters, primary).tell(wish);
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -202,6 +211,7 @@ async fn a_move_to_a_master_that_has_a_queue_goes_on_at_the_slot_or_is_given_up(
             primary,
             "it works through the old one while it waits"
         );
+
         tokio::time::sleep(Duration::from_secs(3)).await;
         let now = minion.status();
         assert_eq!(
@@ -221,6 +231,7 @@ async fn how_far_its_master_is_a_minion_tells_that_one_and_no_other() {
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
     let primary = primary_of(&ready(&minion).await);
     cluster.until("it to be told", |truth| (truth.round_trips.len() >= 3).then_some(())).await;
+
     // Long enough for pings on the session that waits.
     tokio::time::sleep(Duration::from_secs(30)).await;
     let told = cluster.truth().round_trips.clone();
@@ -256,6 +267,7 @@ async fn a_minion_goes_home_when_its_own_master_says_so_and_not_from_where_it_wa
     let away = MasterId(3 - home.0);
     let failback =
         ToMinion::Move { to: Some(home), reason: MoveReason::Failback, within_ms: 10_000 };
+
     // It drains, and comes back.
     of(&masters, home).tell(ToMinion::Move {
         to: None,
@@ -272,6 +284,7 @@ async fn a_minion_goes_home_when_its_own_master_says_so_and_not_from_where_it_wa
         .await;
     of(&masters, home).tell_standbys(failback.clone());
     attached_to(&minion, home).await;
+
     // Sent away by an operator, it stays there.
     of(&masters, home).tell(ToMinion::Move {
         to: Some(away),
@@ -283,6 +296,7 @@ async fn a_minion_goes_home_when_its_own_master_says_so_and_not_from_where_it_wa
     of(&masters, home).tell_standbys(failback);
     tokio::time::sleep(Duration::from_secs(120)).await;
     assert_eq!(primary_of(&minion.status()), away);
+
     let last = cluster
         .truth()
         .roles
@@ -302,6 +316,7 @@ async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configure
     let config = cluster.config(dir.path(), &[1, 2]);
     let minion = cluster.minion(config.clone());
     ready(&minion).await;
+
     for (version, (gone, new)) in (2..).zip([(1, 3), (2, 4)]) {
         masters.push(cluster.master(new).await);
         cluster.publish_master_list(1, version, &[gone + 1, 3, new]);
@@ -316,7 +331,9 @@ async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configure
             .expect("in time")
             .expect("running");
     }
+
     minion.stop().await;
+
     // Started again with a configuration that names no running master.
     let minion = cluster.minion(config);
     let status = ready(&minion).await;
@@ -324,6 +341,7 @@ async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configure
         [3, 4].contains(&primary_of(&status).0) && [3, 4].contains(&standby_of(&status).0),
         "{status:?}"
     );
+
     let mut job = cluster.job("test.ping", vec![]);
     job.master = MasterId(3);
     of(&masters, primary_of(&status)).offer(&job, &of(&masters, MasterId(3)).identity);
@@ -342,6 +360,7 @@ async fn a_removed_master_that_keeps_quiet_is_left_as_soon_as_the_other_session_
         let stays = if primary_is_removed { standby_of(&before) } else { primary_of(&before) };
         of(&masters, stays).tell(cluster.next_master_list(&[stays.0]));
         of(&masters, stays).tell_standbys(cluster.next_master_list(&[stays.0]));
+
         // The clock is paused: it moves once the minion has nothing left to do.
         tokio::time::sleep(Duration::from_millis(50)).await;
         let after = minion.status();

@@ -30,6 +30,7 @@ async fn until<T>(what: &str, mut wanted: impl FnMut() -> Option<T>) -> T {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
+
     tokio::time::timeout(Duration::from_secs(30), wait)
         .await
         .unwrap_or_else(|_| panic!("never came: {what}"))
@@ -81,6 +82,7 @@ async fn kill_9_of_the_supervisor_is_one_interrupted_outcome() {
     let work = until("the start", || started(root.path(), job.jid)).await;
     kill_process(pid_of(&work), Signal::KILL).expect("ours");
     assert_eq!(cluster.outcome(job.jid).await.kind, OutcomeKind::Interrupted);
+
     master.offer(&job, &master.identity);
     let ping = cluster.job("test.ping", vec![]);
     master.offer(&ping, &master.identity);
@@ -108,13 +110,16 @@ async fn a_job_outlives_its_agent_and_the_next_one_brings_the_result_home() {
     first.stop().await;
     let second = minion(&cluster, cluster.config(root.path(), &[1])).await;
     assert_eq!(second.status().running, 1, "it is looked after");
+
     master.offer(&job, &master.identity);
     std::fs::write(&gate, "").expect("written");
     let outcome = cluster.outcome(job.jid).await;
     assert_eq!((outcome.kind, outcome.value), (OutcomeKind::Finished, json!("end")));
+
     second.wait_for(|status| status.waiting == 0 && status.running == 0).await.expect("running");
     assert_eq!(std::fs::read_to_string(&marks).expect("read"), "start\n", "started once");
     assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
+
     let left = std::fs::read_dir(root.path().join("jobs")).expect("a directory").count();
     assert_eq!(left, 0, "nothing is left of it");
     second.stop().await;
@@ -126,6 +131,7 @@ async fn kill_9_of_its_parent_does_not_end_a_job() {
     let root = tempfile::tempdir().expect("a directory");
     let dir = dir(root.path());
     let job = cluster.job("cmd.run", vec![json!("sleep 0.5; echo done")]);
+
     // A shell stands for the agent: the supervisor is its child. A background command of a shell
     // reads a file.
     let input = root.path().join("work");
@@ -149,6 +155,7 @@ async fn a_supervisor_that_comes_late_or_second_does_nothing() {
     let root = tempfile::tempdir().expect("a directory");
     let executor = Supervised::new(PROGRAM, dir(root.path()));
     let marks = root.path().join("marks");
+
     let supervise = |job: &Job| {
         let mut child = Command::new(PROGRAM)
             .args(["supervise", "--data-dir"])
@@ -161,11 +168,13 @@ async fn a_supervisor_that_comes_late_or_second_does_nothing() {
         let output = child.wait_with_output().expect("ended");
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
+
     let late = cluster.job("cmd.run", vec![json!(format!("echo x >> {}", marks.display()))]);
     assert!(!executor.is_living(late.jid).expect("looked"));
     let (success, said) = supervise(&late);
     assert!(!success && said.contains("was started before"), "{said}");
     assert!(!marks.exists(), "it was declared interrupted, so it does not run");
+
     let twice = cluster.job("cmd.run", vec![json!(format!("echo x >> {}", marks.display()))]);
     assert!(supervise(&twice).0);
     assert!(!supervise(&twice).0);
@@ -189,6 +198,7 @@ async fn kill_job_ends_a_command_with_everything_it_started() {
     master.offer(&kill, &master.identity);
     let outcome = cluster.outcome(job.jid).await;
     assert!(!outcome.success && outcome.value.to_string().contains("kill_job"), "{outcome:?}");
+
     until("the child's end", || is_gone(pid).then_some(())).await;
     minion.stop().await;
 }
@@ -197,11 +207,13 @@ async fn kill_job_ends_a_command_with_everything_it_started() {
 async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_called_interrupted() {
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
+
     // With its agent alive, and with its agent dead; a command that keeps its environment, and one
     // that does not.
     for (agent_lives, clean_env) in [(true, false), (true, true), (false, false)] {
         let root = tempfile::tempdir().expect("a directory");
         let first = minion(&cluster, cluster.config(root.path(), &[1])).await;
+
         let children = root.path().join("children");
         let beats = root.path().join("beats");
         let script = format!(
@@ -210,11 +222,13 @@ async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_call
             beats = beats.display(),
             children = children.display()
         );
+
         let mut job = cluster.job("cmd.run", vec![json!(script)]);
         if clean_env {
             job.keywords.insert("clean_env".into(), json!(true));
             job.keywords.insert("env".into(), json!({"PATH": "/usr/bin:/bin"}));
         }
+
         master.offer(&job, &master.identity);
         let pids = until("the children", || std::fs::read_to_string(&children).ok()).await;
         let pids: Vec<Pid> = pids
@@ -222,12 +236,14 @@ async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_call
             .map(|pid| Pid::from_raw(pid.parse().expect("a pid")).expect("a pid"))
             .collect();
         let work = until("the mark", || started(root.path(), job.jid)).await;
+
         let first = if agent_lives {
             Some(first)
         } else {
             first.stop().await;
             None
         };
+
         kill_process(pid_of(&work), Signal::KILL).expect("ours");
         let minion = if let Some(first) = first {
             first
@@ -240,6 +256,7 @@ async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_call
             .await;
             minion(&cluster, cluster.config(root.path(), &[1])).await
         };
+
         assert_eq!(cluster.outcome(job.jid).await.kind, OutcomeKind::Interrupted);
         assert!(
             pids.iter().all(|pid| is_gone(*pid)),

@@ -29,6 +29,7 @@ pub fn asked_to_end() -> AskedToEnd {
             // The signals end the process by their default action.
             return std::future::pending().await;
         };
+
         tokio::select! {
             _ = interrupt.recv() => EXIT_INTERRUPTED,
             _ = terminate.recv() => EXIT_TERMINATED,

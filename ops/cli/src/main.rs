@@ -18,6 +18,7 @@ fn main() -> ExitCode {
         }
         return run(async { compat::main(salt_command, arguments, Arc::new(SystemEntropy)).await });
     }
+
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
@@ -27,6 +28,7 @@ fn main() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { EXIT_USAGE } else { 0 });
         }
     };
+
     let aliases = || SaltCommand::ALL.map(SaltCommand::command).into();
     run(saltern_cli::cli::main(cli, aliases, Arc::new(SystemEntropy)))
 }

@@ -175,6 +175,7 @@ where
         .map(|json| upload.unwrap_or_else(|| json.map_err(io::Error::other).boxed_unsync()));
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| broken(&error, false))?;
+
     // The connection's own error comes back to the sender as well.
     let connection = AbortOnDropHandle::new(tokio::spawn(async move {
         let _ = connection.await;
@@ -219,6 +220,7 @@ fn request(
         let fingerprints: Vec<String> = authorities.iter().map(Fingerprint::to_string).collect();
         builder = builder.header(CA_HEADER, fingerprints.join(","));
     }
+
     if let Some(authorization) = authorization {
         let mut value = HeaderValue::try_from(authorization).map_err(|error| {
             AttemptError::Malformed(format!("the token does not fit a header: {error}"))
@@ -226,6 +228,7 @@ fn request(
         value.set_sensitive(true);
         builder = builder.header(AUTHORIZATION, value);
     }
+
     let body = Full::new(ask.body.clone().unwrap_or_default());
     builder
         .body(body)

@@ -290,6 +290,7 @@ impl Client {
             last_event,
             patience: None,
         };
+
         self.walk(&ask, async |server, ask| {
             let reply = connect::send(server, ask).await?;
             if reply.is_success() { Ok(sse::Events::new(reply)) } else { Err(refusal(reply).await) }
@@ -308,6 +309,7 @@ impl Client {
             last_event: None,
             patience: None,
         };
+
         self.walk(&ask, async |server, ask| {
             let reply = connect::send(server, ask).await?;
             if reply.is_success() { Ok(reply) } else { Err(refusal(reply).await) }
@@ -327,10 +329,12 @@ impl Client {
                 format!("the request cannot be written as JSON: {error}"),
             ),
         })?;
+
         let request = self
             .request
             .take()
             .unwrap_or_else(|| RequestId::from_bytes(draw(self.entropy.as_ref())));
+
         let ask = Ask {
             method,
             target: path.to_owned(),
@@ -339,6 +343,7 @@ impl Client {
             last_event: None,
             patience: self.patience,
         };
+
         self.exchange(&ask).await
     }
 
@@ -357,6 +362,7 @@ impl Client {
         } else {
             String::new()
         };
+
         let consistent = if self.consistent { "consistent=true" } else { "" };
         for part in [parameters, &revision, consistent] {
             if !part.is_empty() {
@@ -364,6 +370,7 @@ impl Client {
                 target.push_str(part);
             }
         }
+
         target
     }
 
@@ -388,6 +395,7 @@ impl Client {
                 }
                 RoundEnd::Failed(errors) => tried = errors,
             }
+
             if tried.iter().any(|(_, error)| error.is_unsure()) {
                 unsure = tried.iter().filter(|(_, error)| error.is_unsure()).cloned().collect();
             }
@@ -395,6 +403,7 @@ impl Client {
                 break;
             }
         }
+
         // That other attempts wrote nothing says nothing of those that may have.
         Err(if ask.request.is_some() && !unsure.is_empty() {
             verdict(unsure, ask.request)
@@ -419,6 +428,7 @@ impl Client {
             if asked.is_empty() && waiting.is_empty() {
                 return RoundEnd::Failed(tried);
             }
+
             // Who has to be waited for although another master says that nothing can be done gets a
             // short while only.
             let hopeless = tried.iter().any(|(_, error)| matches!(error, AttemptError::Refused(_)));
@@ -429,6 +439,7 @@ impl Client {
                 () = tokio::time::sleep(patience), if !asked.is_empty() && (hopeless || !waiting.is_empty()) => None,
                 else => None,
             };
+
             match ended {
                 Some((index, Ok(answer))) => return RoundEnd::Answered(index, answer),
                 Some((index, Err(AttemptError::Refused(failure)))) if is_final(failure.code) => {
@@ -445,6 +456,7 @@ impl Client {
                 }
                 None => {}
             }
+
             if let Some(index) = waiting.pop() {
                 asked.push(async move { (index, attempt(&self.servers[index], ask).await) });
             }
@@ -474,6 +486,7 @@ fn verdict(tried: Vec<(String, AttemptError)>, unsure: Option<RequestId>) -> Cli
             AttemptError::Refused(failure) => (server.clone(), failure.message.clone()),
         })
         .collect();
+
     if let Some(request) = unsure {
         let message = format!(
             "the outcome is unknown, it may or may not have been written:{}\n\
@@ -483,10 +496,12 @@ fn verdict(tried: Vec<(String, AttemptError)>, unsure: Option<RequestId>) -> Cli
         );
         return ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message) };
     }
+
     let refused = tried.iter().find_map(|(_, error)| match error {
         AttemptError::Refused(failure) => Some(failure.code),
         AttemptError::Unreachable { .. } | AttemptError::Malformed(_) => None,
     });
+
     if let Some(code) = refused {
         let message = match tried.as_slice() {
             [(_, AttemptError::Refused(failure))] => failure.message.clone(),
@@ -494,14 +509,17 @@ fn verdict(tried: Vec<(String, AttemptError)>, unsure: Option<RequestId>) -> Cli
         };
         return ClientError::Refused { failure: ApiError::new(code, message) };
     }
+
     if let [(server, AttemptError::Malformed(cause))] = tried.as_slice() {
         return ClientError::Malformed { server: server.clone(), cause: cause.clone() };
     }
+
     let forbidden =
         |error: &AttemptError| matches!(error, AttemptError::Unreachable { forbidden: true, .. });
     if !tried.is_empty() && tried.iter().all(|(_, error)| forbidden(error)) {
         return ClientError::Forbidden { tried: causes };
     }
+
     ClientError::Unreachable {
         connected: tried.iter().any(|(_, error)| error.is_unsure()),
         tried: causes,
@@ -517,6 +535,7 @@ fn unanswered(tried: &[(String, String)], connected: bool) -> String {
              or name others with --server or SALTERN_SERVER."
         );
     }
+
     format!(
         "no master is reachable:{tried}\n\
          Start saltern-master on this machine, or name masters with --server or SALTERN_SERVER."
@@ -541,6 +560,7 @@ async fn refusal(reply: Reply) -> AttemptError {
         Ok(bytes) => bytes,
         Err(error) => return error,
     };
+
     match serde_json::from_slice::<ApiErrorBody>(&bytes) {
         Ok(body) => AttemptError::Refused(body.error),
         Err(_) => {
@@ -611,6 +631,7 @@ mod tests {
         ] {
             assert!(!is_final(code), "{code:?}");
         }
+
         for code in [
             ApiErrorCode::Invalid,
             ApiErrorCode::NotFound,
@@ -621,6 +642,7 @@ mod tests {
         ] {
             assert!(is_final(code), "{code:?}");
         }
+
         assert!(unreachable(true).is_unsure() && !unreachable(false).is_unsure());
     }
 }

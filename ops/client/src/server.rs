@@ -51,6 +51,7 @@ impl FromStr for ServerAddress {
         if text.starts_with("http://") {
             return Err(ServerError::Plain(shown()));
         }
+
         if let Some(path) =
             text.strip_prefix("unix:").map(|rest| rest.strip_prefix("//").unwrap_or(rest))
         {
@@ -60,14 +61,17 @@ impl FromStr for ServerAddress {
                 Err(ServerError::Relative(shown()))
             };
         }
+
         if text.starts_with('/') {
             return Ok(Self::Unix(text.into()));
         }
+
         let host = text.strip_prefix("https://").unwrap_or(text);
         let host = host.strip_suffix('/').unwrap_or(host);
         if host.contains(['/', '?', '#']) {
             return Err(ServerError::Behind(shown()));
         }
+
         Ok(Self::Https(Address::parse(host, Some(API_PORT))?))
     }
 }
@@ -178,6 +182,7 @@ mod tests {
                 Ok(expect.to_owned())
             );
         }
+
         for (text, part) in [
             ("http://m1", "TLS"),
             ("unix://run/x", "unix:///PATH"),

@@ -51,6 +51,7 @@ impl Decoder {
         let mut out = Vec::new();
         let mut searched = self.buffer.len();
         self.buffer.extend_from_slice(bytes);
+
         let mut start = 0;
         while let Some(length) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
             let end = searched + length;
@@ -59,6 +60,7 @@ impl Decoder {
             start = end + 1;
             searched = start;
         }
+
         self.buffer.drain(..start);
         if self.buffer.len() + self.event.data.len() > EVENT_BYTES_MAX {
             Err(EventsError::Large)
@@ -72,6 +74,7 @@ impl Decoder {
             let event = std::mem::take(&mut self.event);
             return std::mem::take(&mut self.has_data).then_some(event);
         }
+
         let (field, value) = line.split_once(':').unwrap_or((line, ""));
         let value = value.strip_prefix(' ').unwrap_or(value);
         match field {
@@ -85,6 +88,7 @@ impl Decoder {
             "id" => self.event.id = Some(value.to_owned()),
             _ => {}
         }
+
         None
     }
 }
@@ -108,6 +112,7 @@ impl Events {
             if let Some(event) = self.ready.pop_front() {
                 return Ok(event);
             }
+
             let chunk = match tokio::time::timeout(SILENCE_MAX, self.reply.chunk()).await {
                 Ok(Some(Ok(chunk))) => chunk,
                 Ok(Some(Err(error))) => return Err(EventsError::Broken(cause(error))),
@@ -151,6 +156,7 @@ mod tests {
                     data\n\n\
                     id: 8\n\n\
                     retry: 5\n\n";
+
         let expect =
             vec![event("{\"a\":1}", Some("7")), event("two\n lines", None), event("", None)];
         for size in 1..=text.len() {

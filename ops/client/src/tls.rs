@@ -49,6 +49,7 @@ impl Trust<'_> {
             fingerprints
                 .extend(fingerprint_of(&certificate.map_err(|error| refuse(error.to_string()))?));
         }
+
         if fingerprints.is_empty() {
             Err(refuse("it holds no certificate of an ed25519 key".into()))
         } else {
@@ -88,6 +89,7 @@ pub fn client(trust: &Trust<'_>) -> Result<ClientConfig, TrustError> {
             .with_no_client_auth(),
         Trust::File(path) => builder.with_root_certificates(roots(path)?).with_no_client_auth(),
     };
+
     config.resumption = rustls::client::Resumption::disabled();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(config)
@@ -151,8 +153,10 @@ impl ServerCertVerifier for Pinned {
         else {
             return Err(Error::InvalidCertificate(CertificateError::UnknownIssuer));
         };
+
         let mut roots = RootCertStore::empty();
         roots.add(ca.clone().into_owned())?;
+
         rustls::client::verify_server_cert_signed_by_trust_anchor(
             &ParsedCertificate::try_from(end_entity)?,
             &roots,

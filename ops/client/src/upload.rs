@@ -48,6 +48,7 @@ impl Client {
             answered = sent => answered,
             silence = until_silent(server) => Err(silence),
         };
+
         match answered {
             Ok(answer) => {
                 self.revision = self.revision.max(answer.revision);

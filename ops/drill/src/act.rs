@@ -78,6 +78,7 @@ impl Act {
                 let passed = self.watcher.now().saturating_sub(began);
                 tokio::time::sleep(Duration::from_millis(at.saturating_sub(passed))).await;
             }
+
             self.watcher.say(step.description.clone()).await;
             if let Err(error) = self.step(step, &mut lasting).await {
                 self.fail(Reason::Action(format!("{}: {error}", step.description)));
@@ -85,6 +86,7 @@ impl Act {
                 break;
             }
         }
+
         while lasting.join_next().await.is_some() {}
     }
 
@@ -131,6 +133,7 @@ impl Act {
                 away.join(", ")
             )));
         }
+
         self.gone.take(masters);
         Ok(())
     }
@@ -146,6 +149,7 @@ impl Act {
             self.watcher.clients.ask(name, &self.request(fault, step.for_ms)).await?;
             Ok::<_, ClientError>((name.clone(), before))
         });
+
         for struck in futures::future::join_all(strikes).await {
             let (name, before) = struck?;
             let watcher = self.watcher.clone();
@@ -169,6 +173,7 @@ impl Act {
                     .await;
             });
         }
+
         Ok(())
     }
 
@@ -178,6 +183,7 @@ impl Act {
         if is_cut {
             self.take(&step.masters)?;
         }
+
         let from_ms = self.watcher.now();
         self.begins(from_ms, step).await;
         let strikes = step.faults.iter().map(|(name, fault)| async move {
@@ -186,12 +192,14 @@ impl Act {
         for struck in futures::future::join_all(strikes).await {
             drop(struck?);
         }
+
         let watcher = self.watcher.clone();
         let gone = self.gone.clone();
         let step = step.clone();
         lasting.spawn(async move {
             let patience = Duration::from_millis(step.for_ms) + SETTLE_WITHIN;
             tokio::time::sleep(Duration::from_millis(step.for_ms)).await;
+
             let over = async {
                 for (name, fault) in &step.faults {
                     while !watcher
@@ -205,16 +213,19 @@ impl Act {
                 }
                 watcher.now()
             };
+
             let to_ms = tokio::time::timeout(patience, over).await.ok();
             if is_cut {
                 gone.give_back(&step.masters);
             }
+
             watcher.say(format!("over: {}", step.description)).await;
             let kind = step.kind.name().to_owned();
             let masters = step.masters.clone();
             let words = step.description.clone();
             watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
         });
+
         Ok(())
     }
 
@@ -232,6 +243,7 @@ impl Act {
             self.watcher
                 .note(Note::Fault { from_ms, to_ms, kind, masters, words: words.clone() })
                 .await;
+
             if to_ms.is_none() {
                 let message = format!(
                     "{name} did not come back within {} s: the others are left as they are",
@@ -239,7 +251,9 @@ impl Act {
                 );
                 return Err(refused(message));
             }
+
             self.watcher.say(words).await;
+
             // The next one goes when this one is one of them again.
             if let Err(cause) = crate::well::wait(&self.watcher.clients, BACK_WITHIN, None).await {
                 return Err(refused(format!(
@@ -247,6 +261,7 @@ impl Act {
                 )));
             }
         }
+
         Ok(())
     }
 
@@ -285,6 +300,7 @@ impl Act {
         self.owed.add(undo);
         let away = self.gone.now();
         let word = self.owed.word();
+
         // A master that is down learns it with the next lease renewal.
         let there: Vec<String> =
             self.watcher.clients.names().into_iter().filter(|name| !away.contains(name)).collect();
@@ -313,10 +329,12 @@ impl Act {
             )
             .await?;
         }
+
         tokio::time::sleep(lasts).await;
         for master in &step.masters {
             self.undo(&Undo::Undrain { master: master.clone() }).await?;
         }
+
         self.done(from_ms, step, step.masters.clone()).await;
         Ok(())
     }
@@ -324,6 +342,7 @@ impl Act {
     async fn rotate(&self, step: &Step) -> Result<(), ClientError> {
         let from_ms = self.watcher.now();
         let mut client = self.watcher.clients.any();
+
         let nothing = serde_json::json!({});
         let asked = client.post::<_, SecretsView>("/v1/cluster/rotate-secrets", &nothing);
         let wanted = within(ANSWER_WITHIN * 4, asked).await?.value.wanted;
@@ -341,12 +360,14 @@ impl Act {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         };
+
         let late = || {
             refused(format!(
                 "not every master holds the secret number {wanted} after {} s",
                 SETTLE_WITHIN.as_secs()
             ))
         };
+
         let view = tokio::time::timeout(SETTLE_WITHIN, held).await.map_err(|_| late())?;
         self.watcher
             .say(format!(
@@ -364,6 +385,7 @@ impl Act {
         let Some(minion) = self.sacrifice.clone() else {
             return Err(refused("no minion is given up".into()));
         };
+
         let from_ms = self.watcher.now();
         let mut client = self.watcher.clients.any();
         let keys =
@@ -374,6 +396,7 @@ impl Act {
         let Some(key) = held else {
             return Err(refused(format!("the key of {minion} is not accepted")));
         };
+
         let undo = Undo::Accept { minion: key.minion, fingerprint: key.fingerprint };
         self.owe(undo.clone()).await?;
         let select = KeySelection::Fingerprint(key.fingerprint.to_string());
@@ -409,6 +432,7 @@ impl Act {
                         answer.value.presence == Presence::Connected
                             && answer.value.master.as_deref() == Some(master.as_str())
                     });
+
                     if is_shown
                         || view.is_ok_and(|view| {
                             view.unaccepted_minions.iter().any(|stray| stray.as_str() == minion)
@@ -419,10 +443,12 @@ impl Act {
                         let minion = minion.to_owned();
                         self.watcher.note(Note::Served { at_ms, master, minion }).await;
                     }
+
                     tokio::time::sleep(LOOK_EVERY).await;
                 }
             }
         });
+
         futures::future::join_all(each).await;
     }
 

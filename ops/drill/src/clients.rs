@@ -43,6 +43,7 @@ impl Clients {
             let clients = clients.clone();
             async move { (clients.status_of(&server).await, server) }
         });
+
         let answers = futures::future::join_all(asked).await;
         for (answer, server) in answers {
             match answer {
@@ -55,9 +56,11 @@ impl Clients {
                 Err(error) => tried.push((server.to_string(), error.to_string())),
             }
         }
+
         let Some(status) = found else {
             return Err(ClientError::Unreachable { connected: false, tried });
         };
+
         if let Some(token) = token
             && let Ok(tls) = tls::client(&Trust::Fingerprint(status.ca_fingerprint))
         {
@@ -76,6 +79,7 @@ impl Clients {
                 }
             }
         }
+
         Ok(Discovery { clients, status })
     }
 

@@ -115,6 +115,7 @@ impl Conduct {
         let (sender, mut heard) = mpsc::channel(NOTES_MAX);
         let watching = CancellationToken::new();
         let renewing = CancellationToken::new();
+
         let watcher = Watcher {
             clients: self.clients.clone(),
             drill: self.drill.clone(),
@@ -124,6 +125,7 @@ impl Conduct {
             value: Arc::new(AtomicU64::new(self.first_value)),
             stop: watching.clone(),
         };
+
         let mut watchers = JoinSet::new();
         probe::start(&watcher, &self.scenario.probes, &self.canaries, &mut watchers);
         let mut beside = JoinSet::new();
@@ -132,6 +134,7 @@ impl Conduct {
 
         let gone = Gone::default();
         let broken_off = CancellationToken::new();
+
         let act = Act {
             watcher: watcher.clone(),
             gone: gone.clone(),
@@ -141,9 +144,11 @@ impl Conduct {
             masters: self.clients.names(),
             failure: Mutex::default(),
         };
+
         let mut ledger = Ledger { guard: Guard::new(self.limits()), notes: Vec::new(), voice };
         let script = self.script(&act, &broken_off);
         tokio::pin!(script);
+
         loop {
             tokio::select! {
                 biased;
@@ -151,17 +156,21 @@ impl Conduct {
                 Some(note) = heard.recv() => ledger.take(note),
                 () = tokio::time::sleep(LOOK_EVERY) => {}
             }
+
             if interrupted.is_cancelled() {
                 ledger.guard.handle_operator();
             }
+
             ledger.guard.handle_time(watcher.now(), &gone.now());
             if ledger.guard.reason().is_some() {
                 broken_off.cancel();
             }
         }
+
         // What follows is done however it went.
         let rest = self.finish(&watcher, &owed, &watching, watchers, &broken_off);
         tokio::pin!(rest);
+
         let unacknowledged = loop {
             tokio::select! {
                 biased;
@@ -173,12 +182,14 @@ impl Conduct {
                 () = tokio::time::sleep(LOOK_EVERY) => ledger.guard.handle_time(watcher.now(), &gone.now()),
             }
         };
+
         renewing.cancel();
         while beside.join_next().await.is_some() {}
         self.end().await;
         while let Ok(note) = heard.try_recv() {
             ledger.take(note);
         }
+
         let aborted =
             ledger.guard.reason().cloned().or(act.failed()).or(unacknowledged.map(Reason::Undo));
         Outcome { notes: ledger.notes, aborted }
@@ -211,6 +222,7 @@ impl Conduct {
             act.fail(Reason::Steady(cause));
             return;
         }
+
         watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Injection }).await;
         tokio::select! {
             () = act.perform(&self.plan.steps) => {}
@@ -238,12 +250,14 @@ impl Conduct {
             // What is well has to stay so for as long as it was before.
             tokio::time::sleep(Duration::from_secs(self.scenario.probes.steady_s)).await;
         }
+
         watching.cancel();
         watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Tally }).await;
         let jobs = async { while watchers.join_next().await.is_some() {} };
         if tokio::time::timeout(JOBS_WITHIN, jobs).await.is_err() {
             watcher.say("some canary jobs were not settled in time").await;
         }
+
         unacknowledged
     }
 
@@ -274,9 +288,11 @@ impl Conduct {
                         },
                     }
                 }
+
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         };
+
         if tokio::time::timeout(UNDO_WITHIN, asked).await.is_err() {
             watcher
                 .say(format!(
@@ -285,6 +301,7 @@ impl Conduct {
                 ))
                 .await;
         }
+
         let mut failed: Vec<String> =
             left.into_iter().map(|name| format!("{name} ({cause})")).collect();
         for due in owed.left() {
@@ -294,6 +311,7 @@ impl Conduct {
                 Err(error) => failed.push(format!("{due}: {error}")),
             }
         }
+
         (!failed.is_empty()).then(|| failed.join("; "))
     }
 }
@@ -331,6 +349,7 @@ impl Ledger<'_> {
             | Note::Ran { .. }
             | Note::Restored { .. } => {}
         }
+
         self.voice.see(&note);
         self.notes.push(note);
     }
@@ -347,6 +366,7 @@ async fn renew(clients: Clients, owed: Owed, stop: CancellationToken) {
             // A silent master delays only its own renewal.
             asked.spawn(async move { drop(clients.ask(&name, &request).await) });
         }
+
         tokio::select! {
             () = tokio::time::sleep(RENEW_EVERY) => {}
             () = stop.cancelled() => {

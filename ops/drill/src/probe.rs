@@ -118,6 +118,7 @@ pub fn start(watcher: &Watcher, probes: &Probes, canaries: &[String], tasks: &mu
         tasks.spawn(status(watcher.clone(), name.clone()));
         tasks.spawn(minions(watcher.clone(), name));
     }
+
     if !canaries.is_empty() {
         tasks.spawn(ping(
             watcher.clone(),
@@ -180,6 +181,7 @@ async fn read(watcher: Watcher, master: String, every: Duration) {
                 watcher
                     .note(Note::Read { master: master.clone(), began_ms, ended_ms, value, end })
                     .await;
+
                 watcher
                     .note(Note::Room {
                         at_ms: ended_ms,
@@ -187,6 +189,7 @@ async fn read(watcher: Watcher, master: String, every: Duration) {
                         percent: view.free_space_percent,
                     })
                     .await;
+
                 let newer = told.map_or(0, |told| told + 1);
                 for (entry, hash) in view.checks.into_iter().filter(|(entry, _)| *entry >= newer) {
                     told = Some(entry);
@@ -203,6 +206,7 @@ async fn read(watcher: Watcher, master: String, every: Duration) {
                     .await;
             }
         }
+
         if !watcher.next(began_ms, every).await {
             return;
         }
@@ -238,6 +242,7 @@ pub fn status_note(at_ms: u64, by: &str, status: &ClusterStatus) -> Note {
         };
         (member.name.clone(), seen)
     });
+
     Note::Status {
         at_ms,
         by: by.into(),
@@ -256,6 +261,7 @@ async fn minions(watcher: Watcher, master: String) {
         let mut client = watcher.clients.client(&master);
         let answer = within(LOOK_WITHIN, client.get::<MinionList>("/v1/minions", "")).await;
         let at_ms = watcher.now();
+
         let mut count = 0;
         let now: BTreeSet<String> = match answer {
             Ok(answer) => {
@@ -269,11 +275,14 @@ async fn minions(watcher: Watcher, master: String) {
             // The minions of a silent master count as disconnected until a master reports them.
             Err(_) => BTreeSet::new(),
         };
+
         for minion in known.symmetric_difference(&now) {
             let (minion, attached) = (minion.clone(), now.contains(minion));
             watcher.note(Note::Moved { at_ms, minion, master: master.clone(), attached }).await;
         }
+
         known = now;
+
         // A list of thousands costs the master some milliseconds of one core.
         if !watcher.next(began_ms, MINIONS_EVERY + Duration::from_millis(count as u64)).await {
             return;
@@ -297,6 +306,7 @@ async fn ping(watcher: Watcher, canaries: Vec<String>, every: Duration) {
         }
         while under_way.try_join_next().is_some() {}
     }
+
     while under_way.join_next().await.is_some() {}
 }
 
@@ -321,8 +331,10 @@ async fn mark(watcher: Watcher, canaries: Vec<String>, probes: Probes) {
         if !watcher.next(began_ms, Duration::from_millis(probes.mark_every_ms)).await {
             break;
         }
+
         while under_way.try_join_next().is_some() {}
     }
+
     while under_way.join_next().await.is_some() {}
 }
 
@@ -341,6 +353,7 @@ pub async fn follow(watcher: Watcher, kind: JobKind, master: String, job: Submit
     let mut client = watcher.clients.client(&master);
     let submitted = within(OPERATION_WITHIN, client.post::<_, Submitted>("/v1/jobs", &job)).await;
     let acked_ms = watcher.now();
+
     let (jid, end, targeted) = match submitted {
         Ok(answer) => {
             let targeted = answer.value.targeted.iter().map(ToString::to_string).collect();
@@ -348,6 +361,7 @@ pub async fn follow(watcher: Watcher, kind: JobKind, master: String, job: Submit
         }
         Err(error) => (None, end_of(&error), Vec::new()),
     };
+
     let settled_ms = match jid {
         Some(jid) if settle(&watcher, &master, jid).await => Some(watcher.now()),
         Some(_) | None => None,
@@ -375,6 +389,7 @@ async fn settle(watcher: &Watcher, master: &str, jid: JobId) -> bool {
             tokio::time::sleep(JOB_LOOK_EVERY).await;
         }
     };
+
     let given_up = async {
         watcher.stop.cancelled().await;
         tokio::time::sleep(JOB_AFTER).await;

@@ -82,6 +82,7 @@ pub async fn perform(watcher: &Watcher) -> Result<Note, String> {
         "-c".into(),
         fleet.masters[0].config().display().to_string(),
     ];
+
     let program = fleet.binaries().master.clone();
     let restored = tokio::task::spawn_blocking(move || process::run(&program, &words, "")).await;
     restored.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
@@ -93,6 +94,7 @@ pub async fn perform(watcher: &Watcher) -> Result<Note, String> {
     if scratch.jobs_open != 0 {
         differs.push(format!("{} jobs are open that should be cancelled", scratch.jobs_open));
     }
+
     let at_ms = watcher.now();
     watcher
         .say(format!("restored and compared: {}; {} differ", compared.join(", "), differs.len()))
@@ -119,6 +121,7 @@ async fn serving(fleet: &Fleet) -> Result<ClusterStatus, String> {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
+
     let served = tokio::time::timeout(UP_WITHIN, look).await;
     served.map_err(|_| {
         format!("the restored cluster does not serve after {} s: {last}", UP_WITHIN.as_secs())
@@ -144,6 +147,7 @@ fn compare(before: &Content, after: &Content, held: &Content) -> (Vec<String>, V
                 .filter(|one| !held.contains(*one))
                 .map(|one| format!("the {what} {one} is missing")),
         );
+
         if what == "key" {
             let known: BTreeSet<&String> = before.union(after).collect();
             differs.extend(
@@ -153,6 +157,7 @@ fn compare(before: &Content, after: &Content, held: &Content) -> (Vec<String>, V
             );
         }
     }
+
     for (name, value) in &held.settings {
         let known = [before.settings.get(name), after.settings.get(name)];
         if !known.contains(&Some(value)) {
@@ -160,6 +165,7 @@ fn compare(before: &Content, after: &Content, held: &Content) -> (Vec<String>, V
             differs.push(format!("the setting {name} is {value} and was {before}"));
         }
     }
+
     let compared = vec![
         format!("{} keys", held.keys.len()),
         format!("{} settings", held.settings.len()),
@@ -205,6 +211,7 @@ mod tests {
         {
             assert_eq!(compare(&before, &after, &held).1, Vec::<String>::new());
         }
+
         let (_, differs) = compare(&before, &after, &content(&["a", "x"], &["1"], 7));
         assert_eq!(differs.len(), 4, "{differs:?}");
         assert!(

@@ -35,6 +35,7 @@ pub async fn read(
             jid.as_ref()
         })
         .collect();
+
     let by_master = clients.names().into_iter().map(|master| {
         let jids = &jids;
         async move {
@@ -45,11 +46,13 @@ pub async fn read(
             told
         }
     });
+
     let mut told: Vec<Note> =
         futures::future::join_all(by_master).await.into_iter().flatten().collect();
     for minion in canaries {
         told.push(ran(clients, drill, minion).await);
     }
+
     told
 }
 
@@ -62,6 +65,7 @@ async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
             client.get::<JobView>(&format!("/v1/jobs/{jid}"), "consistent=true"),
         )
         .await;
+
         let jid = jid.to_owned();
         let master = master.to_owned();
         match answer {
@@ -72,6 +76,7 @@ async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
                     .missing
                     .iter()
                     .map(|missing| (missing.minion.to_string(), missing.reason.clone()));
+
                 return Some(Note::Truth {
                     jid,
                     master,
@@ -94,12 +99,14 @@ async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
             Err(_) => tokio::time::sleep(Duration::from_millis(300)).await,
         }
     }
+
     None
 }
 
 /// Has a canary hand in its notes, and throw them away.
 async fn ran(clients: &Clients, drill: &str, minion: &str) -> Note {
     let file = notes_file(drill, minion);
+
     // One that ran nothing has no notes, and says so with an empty text.
     let script = format!("if [ -e '{file}' ]; then sort '{file}' | uniq -c; fi");
     let handed_in = shell(&mut clients.any(), minion, script).await;
@@ -107,6 +114,7 @@ async fn ran(clients: &Clients, drill: &str, minion: &str) -> Note {
         // A leftover file does no harm.
         let _ = shell(&mut clients.any(), minion, format!("rm -f '{file}'")).await;
     }
+
     let minion = minion.to_owned();
     match handed_in {
         Ok(text) => Note::Ran { minion, jobs: counted(&text), failed: None },

@@ -79,6 +79,7 @@ pub async fn perform(
             tokio::time::sleep(AGAIN_EVERY).await;
         }
     };
+
     let done = tokio::time::timeout(patience, attempts).await;
     done.map_err(|_| {
         let message = || format!("no answer within {} ms", patience.as_millis());
@@ -98,6 +99,7 @@ async fn once(undo: &Undo, clients: &Clients) -> Result<(), ClientError> {
                 master_list: None,
                 dry_run: false,
             };
+
             within(ANSWER_WITHIN, client.post::<_, MemberAnswer>("/v1/cluster/members", &request))
                 .await
                 .map(drop)
@@ -153,9 +155,11 @@ mod tests {
             (undo_list.version, undo_list.undos)
         };
         assert_eq!(said(&owed), (0, vec![]));
+
         owed.add(undrain("m1"));
         owed.add(undrain("m2"));
         assert_eq!(said(&owed), (2, vec![undrain("m1"), undrain("m2")]));
+
         owed.settle(&undrain("m1"));
         assert_eq!((said(&owed), owed.left()), ((3, vec![undrain("m2")]), vec![undrain("m2")]));
     }

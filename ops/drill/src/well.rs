@@ -26,6 +26,7 @@ pub async fn look(clients: &Clients, minions: Option<u64>) -> Result<(), String>
         if !status.quorum {
             return Err(format!("{name} has no contact to a majority"));
         }
+
         leaders.insert(status.leader.clone().ok_or_else(|| format!("{name} knows no leader"))?);
         if let Some(silent) = status.members.iter().find(|member| !member.reachable) {
             return Err(format!("{name} does not reach {}", silent.name));
@@ -35,6 +36,7 @@ pub async fn look(clients: &Clients, minions: Option<u64>) -> Result<(), String>
         {
             return Err(format!("{} is {} entries behind", behind.name, behind.lag.unwrap_or(0)));
         }
+
         if minions.is_some_and(|minions| status.minions_connected < minions) {
             return Err(format!(
                 "{} minions are connected, {} were before",
@@ -43,6 +45,7 @@ pub async fn look(clients: &Clients, minions: Option<u64>) -> Result<(), String>
             ));
         }
     }
+
     match leaders.len() {
         1 => Ok(()),
         _ => Err(format!(
@@ -66,6 +69,7 @@ pub async fn wait(
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
+
     match tokio::time::timeout(patience, looks).await {
         Ok(()) => Ok(()),
         Err(_) => Err(last),

@@ -41,11 +41,14 @@ pub fn enter() -> Result<Option<ExitStatus>, Absent> {
     if std::env::var_os(MARK).is_some() {
         return Ok(None);
     }
+
     let absent = |error: std::io::Error| Absent(format!("unshare cannot be run: {error}"));
     let mut trial = Command::new("unshare");
+
     // What a run does first, tried where it does no harm.
     let script = "ip link set lo up && ip link add name trial0 type bridge && nft list ruleset";
     trial.args(UNSHARE).args(["sh", "-c", script]).stdin(Stdio::null());
+
     let tried = with_tools(&mut trial).output().map_err(absent)?;
     if !tried.status.success() {
         let said = String::from_utf8_lossy(&tried.stderr);
@@ -55,6 +58,7 @@ pub fn enter() -> Result<Option<ExitStatus>, Absent> {
              it takes root and `ops/setup --lab`"
         )));
     }
+
     let program = std::env::current_exe().map_err(absent)?;
     let mut command = Command::new("unshare");
     command
@@ -96,6 +100,7 @@ pub enum ToolError {
 /// Fails if the program cannot be started, or exits with a code other than 0.
 pub fn tool(program: &str, arguments: &[&str], input: &str) -> Result<String, ToolError> {
     use std::io::Write;
+
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let failed = |cause: std::io::Error| ToolError::Io { program: program.to_owned(), cause };
@@ -103,10 +108,12 @@ pub fn tool(program: &str, arguments: &[&str], input: &str) -> Result<String, To
     if let Some(mut stdin) = child.stdin.take() {
         stdin.write_all(input.as_bytes()).map_err(failed)?;
     }
+
     let output = child.wait_with_output().map_err(failed)?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
+
     Err(ToolError::Failed {
         command: format!("{program} {arguments:?}"),
         stderr: String::from_utf8_lossy(&output.stderr).trim().to_owned(),

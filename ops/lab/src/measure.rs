@@ -44,6 +44,7 @@ impl Spread {
     pub fn of(values: &[u64]) -> Option<Self> {
         let mut values = values.to_vec();
         values.sort_unstable();
+
         let count = values.len();
         let at = |percent: usize| values[(count * percent).div_ceil(100).max(1) - 1];
         (count > 0).then(|| Self {

@@ -102,6 +102,7 @@ impl FailoverProbe {
         let over = Arc::new(AtomicBool::new(false));
         let mut moves = JoinSet::new();
         let writes = WriteProbe::start(cluster.client_of(survivors), clock.clone());
+
         for number in survivors {
             let here = cluster.fleet.masters[*number].name.clone();
             let struck = (0..cluster.fleet.masters.len()).find(|other| !survivors.contains(other));
@@ -117,6 +118,7 @@ impl FailoverProbe {
                 Arc::clone(&over),
             ));
         }
+
         Self { over, writes, moves }
     }
 
@@ -129,6 +131,7 @@ impl FailoverProbe {
                 merge(&mut moves, seen);
             }
         };
+
         // The watchers end by themselves once every minion was seen somewhere; the shared flag ends
         // the rest.
         let _ = tokio::time::timeout(within, all).await;
@@ -167,6 +170,7 @@ async fn see_moves(
     over: Arc<AtomicBool>,
 ) -> BTreeMap<MinionId, Duration> {
     let mut seen = BTreeMap::new();
+
     // Minions that are connected anywhere but on the master that was struck.
     let mut elsewhere: BTreeSet<MinionId> = BTreeSet::new();
     while !over.load(Ordering::Relaxed) && elsewhere.len() < orphaned.len() {
@@ -184,8 +188,10 @@ async fn see_moves(
                 }
             }
         }
+
         tokio::time::sleep(PAUSE).await;
     }
+
     seen
 }
 

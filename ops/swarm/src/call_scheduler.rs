@@ -51,6 +51,7 @@ async fn release_calls(mut calls: UnboundedReceiver<Caller>) {
         // A call that was given up waits no more.
         let _ = go.send(());
         called.insert(minion);
+
         // After the timeout the calls collected so far are released too.
         let _ = tokio::time::timeout(PATIENCE, gather(&mut calls, &mut called, &mut ready)).await;
         for go in ready.drain(..) {
@@ -95,6 +96,7 @@ mod tests {
         for turn in [second, third] {
             turn.await.expect("it does not panic");
         }
+
         assert_eq!(clock.monotonic(), QUIET * 3 / 2);
     }
 
@@ -112,6 +114,7 @@ mod tests {
     async fn no_call_waits_for_ever() {
         let call_scheduler = CallScheduler::new(&TaskTracker::new());
         let clock = SystemClock::new();
+
         let first = [call_scheduler.wait(1), call_scheduler.wait(2)].map(tokio::spawn);
         for minion in 3.. {
             if first.iter().all(tokio::task::JoinHandle::is_finished) {

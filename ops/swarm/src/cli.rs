@@ -101,6 +101,7 @@ impl SwarmArgs {
             data_dir: Some(self.data_dir.display().to_string()),
             ..MinionKeys::default()
         };
+
         // Neither the default file nor the environment is read: they belong to the host's own
         // minion.
         let file = self.config.clone().unwrap_or_else(|| "/dev/null".into());
@@ -112,6 +113,7 @@ impl SwarmArgs {
             "--every {}: give 0.05 to 3600 seconds",
             self.every
         );
+
         let limit = raise_descriptor_limit()?;
         let workers = self.workers.unwrap_or_else(|| workers_needed(self.count, limit));
         let plan = Plan {
@@ -125,6 +127,7 @@ impl SwarmArgs {
             roots: self.roots.as_ref().map(std::path::absolute).transpose()?,
             config,
         };
+
         plan.check(limit)?;
         Ok(plan)
     }
@@ -161,6 +164,7 @@ fn run(plan: Plan, arguments: SwarmArgs) -> anyhow::Result<()> {
         .with_ansi(false)
         .with_target(false)
         .init();
+
     match arguments.worker {
         Some(number) => {
             die_of_panics();
@@ -183,11 +187,13 @@ fn run(plan: Plan, arguments: SwarmArgs) -> anyhow::Result<()> {
                 &words,
                 arguments.control,
             ));
+
             // Standard input may never end.
             runtime.shutdown_background();
             result?;
         }
     }
+
     Ok(())
 }
 

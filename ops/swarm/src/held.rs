@@ -56,12 +56,14 @@ pub async fn polled_while_free(inner: BoxFuture<'static, ()>, mut held: watch::R
             }
             continue;
         }
+
         let frozen = async {
             // A swarm that is gone freezes no minion any more.
             if held.wait_for(|held| held.frozen).await.is_err() {
                 std::future::pending().await
             }
         };
+
         tokio::select! {
             biased;
             () = frozen => {}
@@ -99,6 +101,7 @@ impl Dials {
     async fn turn(&self) -> Turn {
         let call_scheduler = self.call_scheduler.clone();
         let (give, given) = oneshot::channel();
+
         // A minion frozen in the queue is not polled, and neither takes its turn nor gives it back.
         tokio::spawn(async move {
             // Refused only by a semaphore that is closed, which this one never is.
@@ -107,6 +110,7 @@ impl Dials {
             if give.send(Turn { _permit: Some(turn) }).is_err() {
                 return;
             }
+
             tokio::time::sleep(TURN_MAX).await;
             if let Some(turn) = held.upgrade() {
                 turn.lock().take();
@@ -155,6 +159,7 @@ impl Cut {
         if self.held.wait_for(|held| held.cuts != cuts).await.is_err() {
             std::future::pending::<()>().await;
         }
+
         TransportError::Closed {
             peer: "a master".into(),
             cause: "the swarm was told to cut it".into(),
@@ -196,6 +201,7 @@ impl LinkReceiver for CutReceiver {
         } else {
             self.next().await
         };
+
         self.note_message();
         message
     }
@@ -231,6 +237,7 @@ impl Transport for CutTransport {
     async fn dial(&self, address: &Address) -> Result<Link, TransportError> {
         let turn = Some((self.dials.turn().await, FIRST_WORDS));
         self.dials.tried.fetch_add(1, Relaxed);
+
         let cut = self.cut();
         let link = self.inner.dial(address).await.inspect_err(|_| self.dials.fail())?;
         Ok(Link {
@@ -282,11 +289,13 @@ mod tests {
                 counted.fetch_add(1, Relaxed);
             }
         };
+
         let task = tokio::spawn(polled_while_free(work.boxed(), held));
         tokio::time::sleep(Duration::from_millis(5_500)).await;
         hold.send_modify(|held| held.frozen = true);
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(steps.load(Relaxed), 5, "it stood still for a minute");
+
         hold.send_modify(|held| held.frozen = false);
         task.await.expect("it ends");
         assert_eq!(steps.load(Relaxed), 100);
@@ -304,6 +313,7 @@ mod tests {
         for _ in 0..TURNS {
             links.push(transport.dial(&address).await.expect("its turn"));
         }
+
         let one_more = transport.dial(&address);
         assert!(
             tokio::time::timeout(Duration::from_millis(20), one_more).await.is_err(),
@@ -314,11 +324,13 @@ mod tests {
             TURNS as u64,
             "a minion that gave up in line has tried nothing"
         );
+
         let mut master = listener.accept().await.expect("the first");
         for _ in 0..FIRST_WORDS {
             master.sender.send(Bytes::from_static(b"word")).await.expect("it leaves");
             links[0].receiver.recv().await.expect("it comes");
         }
+
         links.push(transport.dial(&address).await.expect("the first one stands"));
         drop(links.swap_remove(1));
         transport.dial(&address).await.expect("the second one is gone");
@@ -332,6 +344,7 @@ mod tests {
         for waiting in &mut frozen {
             assert!(futures::poll!(waiting).is_pending(), "it is in line");
         }
+
         drop(call_scheduler);
         let turn = || tokio::time::timeout(TURN_MAX * 2 / 3, dials.turn());
         assert!(turn().await.is_err(), "they took their turns, and do nothing with them");
@@ -348,6 +361,7 @@ mod tests {
         let _listener = network.host("master").listen(&address).await.expect("it listens");
         let mut link = transport.dial(&address).await.expect("it is there");
         assert_eq!(dials.failed.load(Relaxed), 0);
+
         link.receiver.recv().await.expect_err("the peer is silent");
         assert_eq!((dials.tried.load(Relaxed), dials.failed.load(Relaxed)), (1, 1));
     }

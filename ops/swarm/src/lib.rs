@@ -135,11 +135,13 @@ impl Plan {
         if !(1..=WORKERS_MAX).contains(&workers) {
             return Err(PlanError::Workers(workers));
         }
+
         let needed = descriptors(count.div_ceil(workers));
         if needed > limit {
             let enough = workers_needed(count, limit);
             return Err(PlanError::Descriptors { count, workers, needed, limit, enough });
         }
+
         Ok(())
     }
 
@@ -188,6 +190,7 @@ mod tests {
             error.contains("need 24200 file descriptors each") && error.contains("--workers 2"),
             "{error}"
         );
+
         let enough = workers_needed(6000, 20_000);
         assert_eq!((enough, plan(6000, enough).check(20_000)), (2, Ok(())));
         assert!(matches!(plan(6000, enough - 1).check(20_000), Err(PlanError::Descriptors { .. })));

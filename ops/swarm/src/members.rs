@@ -52,8 +52,10 @@ impl Shared {
             "cpuarch": std::env::consts::ARCH,
             "swarm": plan.prefix,
         });
+
         let facts = facts.as_object().cloned().unwrap_or_default();
         let tally = Arc::default();
+
         let dials = Arc::default();
         let followers = TaskTracker::new();
         let call_scheduler = Arc::new(CallScheduler::new(&followers));
@@ -105,6 +107,7 @@ impl Members {
             if place > 0 && per_second < away.len() {
                 tokio::time::sleep(LOT).await;
             }
+
             let mut starting = JoinSet::new();
             for number in numbers {
                 let shared = self.shared.clone();
@@ -115,6 +118,7 @@ impl Members {
                 self.shared.status_table.tell_away(number, false);
                 starting.spawn(async move { (number, start(&shared, number, id, held)) });
             }
+
             while let Some(started) = starting.join_next().await {
                 // A panic in there ends the worker as any other.
                 let Ok((number, started)) = started else { continue };
@@ -127,6 +131,7 @@ impl Members {
                 }
             }
         }
+
         Ok(away.len())
     }
 
@@ -140,6 +145,7 @@ impl Members {
             self.shared.status_table.tell_away(*number, true);
             stopping.spawn(agent.stop());
         }
+
         stopping.join_all().await;
         numbers.len()
     }
@@ -198,6 +204,7 @@ fn start(
         dial_timeout: LINE_MAX,
         ..shared.config.clone()
     };
+
     let disk: Arc<dyn Disk> = shared.io.disk.clone();
     let outbox = Directory::at(disk.clone(), &config.data_dir).outbox();
     let tally = shared.tally.clone();

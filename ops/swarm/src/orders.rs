@@ -109,6 +109,7 @@ impl Order {
         if let Some(more) = words.next() {
             return Err(OrderError::More(more.into()));
         }
+
         let none = |order| argument.map_or(Ok(order), |more| Err(OrderError::More(more.into())));
         match name {
             "stop" => how_many(argument).map(Self::Stop),
@@ -138,6 +139,7 @@ impl Order {
             let until = |worker: usize| count * worker / workers.max(1);
             HowMany::Count(until(number + 1) - until(number))
         };
+
         match self {
             Self::Stop(count) => Self::Stop(part(count)),
             Self::Restart(count) => Self::Restart(part(count)),
@@ -201,6 +203,7 @@ mod tests {
             assert_eq!(order, expect);
             assert_eq!(Order::parse(&order.to_string()), Ok(order), "written and read again");
         }
+
         for (line, expect) in [
             ("", "\"\" is no order"),
             ("melt", "\"melt\" is no order"),

@@ -104,8 +104,10 @@ impl Pool {
                 path.display()
             ))
         })?;
+
         let mut bytes = Vec::new();
         log.read_to_end(&mut bytes).map_err(at)?;
+
         let mut state = State {
             files: BTreeMap::new(),
             live_bytes: 0,
@@ -118,6 +120,7 @@ impl Pool {
             suspect: false,
             syncs: 0,
         };
+
         let good = state.replay(&bytes);
         if good < bytes.len() {
             if has_record(&bytes[good + 1..]) {
@@ -130,6 +133,7 @@ impl Pool {
             }
             log.set_len(good as u64).and_then(|()| log.sync_all()).map_err(at)?;
         }
+
         (state.log, state.log_bytes) = (Some(log), good as u64);
         sync_dir_of(&path)?;
         Ok(Self { path, state: Mutex::new(state), synced: Condvar::new() })
@@ -155,6 +159,7 @@ impl Pool {
         let mut state = self.state.lock();
         state.apply(kind, path, bytes);
         state.waiting.extend_from_slice(&record);
+
         let outcome = state.next.clone();
         loop {
             if let Some(outcome) = outcome.get() {
@@ -162,6 +167,7 @@ impl Pool {
                     .clone()
                     .map_err(|cause| Error::other(format!("{}: {cause}", self.path.display())));
             }
+
             if state.syncing {
                 self.synced.wait(&mut state);
             } else {
@@ -189,6 +195,7 @@ impl Pool {
         state.syncing = false;
         state.syncs += 1;
         state.suspect = written.is_err();
+
         let told = match written {
             Ok(log) => {
                 state.log = Some(log);
@@ -200,6 +207,7 @@ impl Pool {
             }
             Err(error) => Err(error.to_string()),
         };
+
         outcome.get_or_init(|| told);
         self.synced.notify_all();
         state
@@ -216,6 +224,7 @@ impl Pool {
                 let temporary = self.path.with_extension("tmp");
                 let mut log = open_for_append(&temporary)?;
                 log.set_len(0)?;
+
                 // The lock goes with the file: it is taken before the name is.
                 flock(&log, FlockOperation::NonBlockingLockExclusive)?;
                 log.write_all(bytes)?;
@@ -262,6 +271,7 @@ impl State {
         if let Some(last) = self.last_shared.as_ref().filter(|last| last[..] == *bytes) {
             return last.clone();
         }
+
         let new: Arc<[u8]> = bytes.into();
         self.last_shared = Some(new.clone());
         new
@@ -297,6 +307,7 @@ fn sync_dir_of(path: &Path) -> Result<()> {
 
 fn record(kind: u8, path: &Path, bytes: &[u8]) -> Result<Vec<u8>> {
     use std::os::unix::ffi::OsStrExt;
+
     let name = path.as_os_str().as_bytes();
     let wrong = |_| Error::new(ErrorKind::InvalidInput, format!("{}: too long", path.display()));
     let name_len = u16::try_from(name.len()).map_err(wrong)?;
@@ -317,15 +328,18 @@ fn record(kind: u8, path: &Path, bytes: &[u8]) -> Result<Vec<u8>> {
 /// The record at the start of `bytes`: kind, path, contents, and its whole length.
 fn record_at(bytes: &[u8]) -> Option<(u8, PathBuf, &[u8], usize)> {
     use std::os::unix::ffi::OsStrExt;
+
     let header = bytes.get(..HEADER_BYTES)?;
     if header[..2] != MAGIC {
         return None;
     }
+
     let len = u32::from_le_bytes(header[2..6].try_into().ok()?) as usize;
     let body = bytes.get(HEADER_BYTES..HEADER_BYTES.checked_add(len)?)?;
     if blake3::hash(body).as_bytes()[..8] != header[6..] {
         return None;
     }
+
     let (kind, rest) = body.split_first()?;
     let name_len = usize::from(u16::from_le_bytes(rest.get(..2)?.try_into().ok()?));
     let (name, contents) = rest[2..].split_at_checked(name_len)?;
@@ -404,6 +418,7 @@ mod tests {
         pool.replace(Path::new("web-10/outbox/3"), b"x").expect("written");
         pool.remove(Path::new("web-1/outbox/2")).expect("removed");
         assert!(Pool::open(&log).is_err(), "two swarms in one directory");
+
         drop(pool);
         let pool = Pool::open(&log).expect("opens");
         assert_eq!(there(&pool, "web-1/born").as_deref(), Some(b"two".as_slice()));
@@ -421,6 +436,7 @@ mod tests {
         let whole = std::fs::metadata(&log).expect("there").len();
         pool.append(Path::new("b"), b"torn").expect("written");
         drop(pool);
+
         let bytes = std::fs::read(&log).expect("read");
         for cut in usize::try_from(whole).expect("small")..bytes.len() {
             std::fs::write(&log, &bytes[..cut]).expect("cut");
@@ -430,11 +446,13 @@ mod tests {
                 (true, None),
                 "cut at {cut}"
             );
+
             pool.append(Path::new("b"), b"again").expect("written");
             drop(pool);
             let pool = Pool::open(&log).expect("opens");
             assert_eq!(there(&pool, "b").as_deref(), Some(b"again".as_slice()), "cut at {cut}");
         }
+
         let mut bent = bytes;
         bent[HEADER_BYTES + 1] ^= 1;
         std::fs::write(&log, &bent).expect("bent");
@@ -454,6 +472,7 @@ mod tests {
             pool.replace(Path::new("large"), &bytes).expect("written");
             pool.append(Path::new("journal"), &[number]).expect("written");
         }
+
         assert!(std::fs::metadata(&log).expect("there").len() < 25 << 20);
         drop(pool);
         let pool = Pool::open(&log).expect("opens");
@@ -474,9 +493,11 @@ mod tests {
                 pool.append(Path::new(&format!("web-{number}/journal")), b"entry")
             });
         }
+
         while let Some(written) = writers.join_next().await {
             written.expect("no panic").expect("written");
         }
+
         assert!(pool.syncs() < 150, "{} syncs for 200 writers", pool.syncs());
         drop(pool);
         let pool = Pool::open(&log).expect("opens");

@@ -45,6 +45,7 @@ impl Rooted {
                 0,
             );
         };
+
         let (_, settings) = work.host.take().unwrap_or_default();
         let site = Site {
             masters: Some(Arc::new(Direct { relay, runtime: Handle::current() })),
@@ -52,6 +53,7 @@ impl Rooted {
             root: self.root.clone(),
             ..Site::local(self.root.join("var/lib/saltern-minion"))
         };
+
         states::run(Context { job: Some(work.jid), ..context }, settings, site, work.invocation())
             .await
     }

@@ -83,6 +83,7 @@ impl StatusTable {
         row.waiting = status.map_or(row.waiting, |status| status.waiting);
         row.standby = status.is_some_and(|status| status.standby.is_some());
         let attempts = status.map_or(0, |status| status.attempts);
+
         // An agent that was started anew counts from nothing.
         rows.attempts += attempts.checked_sub(row.attempts).unwrap_or(attempts);
         row.attempts = attempts;
@@ -93,6 +94,7 @@ impl StatusTable {
         if before == now {
             return;
         }
+
         let minion = row.id.clone();
         let was_told = row.away;
         rows.lost += u64::from(now.is_none() && !was_told);
@@ -116,6 +118,7 @@ impl StatusTable {
             ready_since_us: rows.ready_since_us,
             ..Figures::default()
         };
+
         for row in &rows.rows {
             figures.away += usize::from(row.away);
             figures.frozen += usize::from(row.frozen);
@@ -123,12 +126,14 @@ impl StatusTable {
             figures.ready += usize::from(row.ready);
             figures.standby += usize::from(row.standby);
             figures.waiting += row.waiting;
+
             if let Some(master) = &row.attached {
                 match figures.masters.get_mut(master) {
                     Some(count) => *count += 1,
                     None => drop(figures.masters.insert(master.clone(), 1)),
                 }
             }
+
             match row.standing {
                 Some(KeyStatus::Pending) => figures.pending += 1,
                 Some(
@@ -140,6 +145,7 @@ impl StatusTable {
                 Some(KeyStatus::Accepted { .. }) | None => {}
             }
         }
+
         figures
     }
 }
@@ -177,6 +183,7 @@ mod tests {
             name: name.into(),
             address: Address::new("m", 4506),
         };
+
         Status {
             fingerprint: Identity::from_seed([1; 32]).public_key().fingerprint(),
             attached: master.map(attached),
@@ -196,12 +203,14 @@ mod tests {
         let waits = Status { standby: status(Some("b"), true).attached, ..status(Some("a"), true) };
         status_table.note(0, Some(&waits));
         assert_eq!((status_table.figures().standby, status_table.figures().attempts), (1, 1));
+
         status_table.note(0, Some(&Status { attempts: 4, ..status(Some("b"), true) }));
         assert_eq!(
             (status_table.figures().standby, status_table.figures().attempts),
             (0, 4),
             "it works through that one now"
         );
+
         status_table.note(0, None);
         status_table.note(0, Some(&waits));
         assert_eq!(
@@ -221,8 +230,10 @@ mod tests {
             status_table.note(number, Some(&status(Some("a"), false)));
             status_table.note(number, Some(&status(Some("a"), true)));
         }
+
         let figures = status_table.figures();
         assert_eq!((figures.attached, figures.ready, figures.away, figures.lost), (2, 2, 0, 0));
+
         // A promotion: another master, and no moment without one.
         status_table.note(0, Some(&status(Some("b"), true)));
         status_table.note(0, Some(&status(None, false)));
@@ -230,10 +241,12 @@ mod tests {
         status_table.note(1, None);
         let figures = status_table.figures();
         assert_eq!((figures.attached, figures.ready, figures.away, figures.lost), (0, 0, 1, 1));
+
         let mut masters = Vec::new();
         while let Ok(Line::Event(event)) = told.try_recv() {
             masters.push((event.minion, event.master));
         }
+
         assert_eq!(figures.attempts, 2, "one each");
         let expect = [
             ("web-1", Some("a")),
@@ -242,6 +255,7 @@ mod tests {
             ("web-1", None),
             ("web-2", None),
         ];
+
         assert_eq!(
             masters,
             expect.map(|(minion, master)| (minion.to_owned(), master.map(str::to_owned)))

@@ -102,6 +102,7 @@ pub async fn run(
 ) -> Result<(), CrewError> {
     let mut term = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+
     let tasks = TaskTracker::new();
     let (tell, mut heard) = mpsc::channel(LINES_MAX);
     let mut workers = Vec::new();
@@ -117,8 +118,10 @@ pub async fn run(
         workers.push(stdin);
         tasks.spawn(listen(number, child, stdout, tell.clone()));
     }
+
     let (give, mut given) = mpsc::channel(ORDERS_MAX);
     tasks.spawn(take(BufReader::new(tokio::io::stdin()), give.clone()));
+
     if let Some(path) = control {
         let failed = |source| CrewError::Control { path: path.clone(), source };
         // A socket left by a killed swarm refuses connections.
@@ -128,6 +131,7 @@ pub async fn run(
         let listener = UnixListener::bind(&path).map_err(failed)?;
         tasks.spawn(serve(listener, give.clone(), tasks.clone()));
     }
+
     let figures = vec![Figures::default(); plan.workers];
     let mut ticks = tokio::time::interval(plan.every);
     let mut supervisor =
@@ -147,14 +151,18 @@ pub async fn run(
                 false
             }
         };
+
         if quits {
             break;
         }
     }
+
     let count = supervisor.workers.len();
     let plan_workers = std::mem::take(&mut supervisor.workers);
+
     // The end of their input is the end of the workers.
     drop(plan_workers);
+
     let farewell = async {
         let mut ended = 0;
         while ended < count {
@@ -165,6 +173,7 @@ pub async fn run(
             }
         }
     };
+
     // A worker that takes longer is killed.
     let _ = tokio::time::timeout(FAREWELL, farewell).await;
     Ok(())
@@ -197,6 +206,7 @@ impl Supervisor {
                 let Some(pending) = &mut self.pending else { return Ok(()) };
                 pending.done.add(done);
                 pending.missing -= 1;
+
                 if pending.missing == 0
                     && let Some(pending) = self.pending.take()
                 {
@@ -224,6 +234,7 @@ impl Supervisor {
         if self.pending.is_some() {
             return Ok(());
         }
+
         let Some(Given { order, reply }) = self.waiting.pop_front() else { return Ok(()) };
         for (number, stdin) in self.workers.iter_mut().enumerate() {
             let line = format!("{}\n", order.share(number, self.plan.workers, self.plan.count));
@@ -233,6 +244,7 @@ impl Supervisor {
             };
             written.await.map_err(|source| CrewError::Worker { number: number + 1, source })?;
         }
+
         let done = Done { order: order.to_string(), ..Done::default() };
         self.pending = Some(Pending { done, missing: self.workers.len(), reply });
         Ok(())
@@ -260,6 +272,7 @@ async fn listen(number: usize, mut child: Child, stdout: ChildStdout, tell: mpsc
             }
         }
     }
+
     // The supervisor may have ended.
     let _ = tell.send(Heard::Ended(number, child.wait().await)).await;
 }
@@ -302,6 +315,7 @@ async fn converse(mut stream: UnixStream, give: mpsc::Sender<Given>) {
             }
             Err(error) => Line::Error(error.to_string()),
         };
+
         let text = format!("{}\n", serde_json::to_string(&answer).unwrap_or_default());
         if write.write_all(text.as_bytes()).await.is_err() {
             return;

@@ -92,6 +92,7 @@ impl Tally {
         if starts.jobs.len() >= MARKS_MAX && !starts.jobs.contains_key(&jid) {
             starts.jobs.pop_first();
         }
+
         let (mark, running) = starts.jobs.entry(jid).or_default();
         *running += 1;
         mark.note(clock.wall_unix_micros());
@@ -174,6 +175,7 @@ impl Executor for Harmless {
         let jid = work.jid;
         let tally = self.tally.clone();
         tally.note_start(jid, self.minion, context.clock.as_ref());
+
         let rooted = self.rooted.clone().filter(|_| Rooted::runs(&work.function));
         if rooted.is_some() || is_harmless(&work.function) {
             let (tell, mut told) = unbounded_channel();
@@ -185,10 +187,12 @@ impl Executor for Harmless {
                     let _ = ended.send(jid);
                 }
             });
+
             let Some(rooted) = rooted else { return self.inner.start(work, context, tell) };
             self.inner.start_with(work.clone(), rooted.run(work, context), tell);
             return Ok(());
         }
+
         tally.note_end(jid);
         self.tally.failed.fetch_add(1, Relaxed);
         let text = format!(
@@ -198,6 +202,7 @@ impl Executor for Harmless {
         let outcome = modules::outcome(&work.function, Err(FunctionError::Failed(text)), 0);
         outbox::write(self.disk.as_ref(), &self.outbox, work.jid, &outcome)
             .map_err(|error| error.source)?;
+
         // An agent that is gone finds the outcome in the outbox.
         let _ = ended.send(work.jid);
         Ok(())
@@ -248,16 +253,19 @@ mod tests {
         for text in ["mark:a", "mark:a", "mark:b", "hello"] {
             tally.note_call(&call(text), &clock);
         }
+
         assert_eq!(["a", "b", "c"].map(|name| tally.mark(name).count), [2, 1, 0]);
         let jid = JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_000_000), 1);
         for minion in [1, 2, 1] {
             tally.note_start(jid, minion, &clock);
         }
+
         assert_eq!((tally.jobs.load(Relaxed), tally.doubled.load(Relaxed)), (3, 1));
         for minion in 3..9 {
             tally.note_end(jid);
             tally.note_start(jid, minion, &clock);
         }
+
         let mark = tally.job(jid);
         assert_eq!((mark.count, mark.most), (9, 3), "three at one time");
     }

@@ -90,6 +90,7 @@ pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
     let ids = ids.collect::<Result<Vec<MinionId>, _>>()?;
     let dir = plan.dir_of(number);
     std::fs::create_dir_all(&dir)?;
+
     let pool = Arc::new(Pool::open(dir.join("pool"))?);
     let clock = Arc::new(SystemClock::new());
     let io = Io {
@@ -98,6 +99,7 @@ pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
         entropy: Arc::new(SystemEntropy),
         disk: pool.clone(),
     };
+
     let (lines, written) = mpsc::unbounded_channel();
     let names = ids.iter().map(ToString::to_string);
     let status_table =
@@ -109,11 +111,13 @@ pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
         dials: shared.dials.clone(),
         pool,
     });
+
     let tasks = TaskTracker::new();
     tasks.spawn(write(written));
     tasks.spawn(tell_figures(plan.every, sources.clone(), lines.clone()));
     let mut members = Members::new(shared, ids);
     obey(&plan, &mut members, &sources, &lines, clock.as_ref()).await?;
+
     // What was asked for last is still on its way out; the supervisor may be gone.
     let _ = tokio::time::timeout(FAREWELL, members.stop(usize::MAX)).await;
     Ok(())
@@ -138,6 +142,7 @@ async fn obey(
                 continue;
             }
         };
+
         let mut done =
             Done { order: order.to_string(), at_us: clock.wall_unix_micros(), ..Done::default() };
         match &order {
@@ -152,9 +157,11 @@ async fn obey(
             Order::Figures => done.figures = Some(Box::new(sources.figures())),
             Order::Quit => break,
         }
+
         // The writer ends with the worker.
         let _ = lines.send(Line::Done(done));
     }
+
     Ok(())
 }
 
@@ -166,6 +173,7 @@ fn number_of(how_many: HowMany) -> usize {
 async fn tell_figures(every: Duration, sources: Arc<Sources>, lines: UnboundedSender<Line>) {
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
         ticks.tick().await;
         if lines.send(Line::Figures(Box::new(sources.figures()))).is_err() {
@@ -184,6 +192,7 @@ async fn write(mut lines: UnboundedReceiver<Line>) {
             text.push_str(&serde_json::to_string(&line).unwrap_or_default());
             text.push('\n');
         }
+
         if stdout.write_all(text.as_bytes()).await.is_err() || stdout.flush().await.is_err() {
             return;
         }

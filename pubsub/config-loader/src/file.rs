@@ -29,6 +29,7 @@ pub(crate) fn read_files<S: Schema>(main_file: Option<&Path>) -> Result<S, Confi
     if !unknown_keys.is_empty() {
         return Err(ConfigLoadError::UnknownKeys(unknown_keys));
     }
+
     Ok(merged)
 }
 
@@ -56,6 +57,7 @@ fn describe_parse_error<S: Schema>(
     for (line, key) in unknown::find::<S>(text) {
         messages.push(format!("{}:{line}: {}", path.display(), unknown::explain::<S>(&key)));
     }
+
     if !messages.is_empty() {
         return ConfigLoadError::UnknownKeys(messages);
     }
@@ -84,6 +86,7 @@ fn list_files<S: Schema>(main_file: Option<&Path>) -> Result<Vec<PathBuf>, Confi
         Err(cause) if cause.kind() == ErrorKind::NotFound => {}
         Err(cause) => return Err(read_error(&dir, cause)),
     }
+
     Ok(paths)
 }
 

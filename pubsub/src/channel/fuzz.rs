@@ -38,6 +38,7 @@ fn receiver() -> MessageReceiver<ToMaster> {
         public_key,
         generation: 1,
     };
+
     let expectation =
         Expectation { ca: ca.public_key().fingerprint(), cluster: None, generation_min: 0 };
     let mut responder =
@@ -67,6 +68,7 @@ fn fuzz_session_chunks() {
     saltern_wire::keep!("session_chunks", "whole", chunks(&[&whole]));
     saltern_wire::keep!("session_chunks", "cut", chunks(&[&cut[0], &cut[1]]));
     saltern_wire::keep!("session_chunks", "two", chunks(&[&whole, &cut[0], &cut[1]]));
+
     let mut receiver = receiver();
     saltern_wire::fuzz!("session_chunks", |bytes: &[u8]| {
         receiver.joined.clear();

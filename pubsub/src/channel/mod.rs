@@ -149,12 +149,14 @@ impl<T: Encoded> MessageSender<T> {
         if self.torn {
             return Err(SessionError::Torn { peer: self.peer.clone() });
         }
+
         let body = encode(message);
         let len = body.len();
         let max = SESSION_MESSAGE_BYTES_MAX;
         if len > max {
             return Err(SessionError::Large { peer: self.peer.clone(), len, max });
         }
+
         self.torn = true;
         let mut chunks = body.chunks(CHUNK_BYTES).peekable();
         let mut plaintext = Vec::with_capacity(1 + len.min(CHUNK_BYTES));
@@ -171,6 +173,7 @@ impl<T: Encoded> MessageSender<T> {
                 None => sending.await?,
             }
         }
+
         self.torn = false;
         Ok(())
     }
@@ -234,6 +237,7 @@ impl<T: Encoded> MessageReceiver<T> {
         if len > max {
             return Err(SessionError::Large { peer: self.peer.clone(), len, max });
         }
+
         match *flag {
             MORE if chunk.is_empty() => {
                 return Err(refuse("an empty chunk that says more follows"));
@@ -245,12 +249,14 @@ impl<T: Encoded> MessageReceiver<T> {
             LAST => {}
             _ => return Err(refuse("a chunk whose flag is neither 0 nor 1")),
         }
+
         let message = if self.joined.is_empty() {
             decode(chunk)
         } else {
             self.joined.extend_from_slice(chunk);
             decode(&std::mem::take(&mut self.joined))
         };
+
         message.map(Some).map_err(|source| SessionError::Codec { peer: self.peer.clone(), source })
     }
 

@@ -75,10 +75,12 @@ impl Pipe {
         if let Some(cause) = queue.cut.as_ref().or(queue.ended.as_ref()).or(abandoned) {
             return Offered::Gone(cause.clone());
         }
+
         let cost = message.len() + OVERHEAD_BYTES;
         if queue.bytes > 0 && queue.bytes + cost > self.bytes_max {
             return Offered::Full(message);
         }
+
         queue.bytes += cost;
         queue.messages.push_back(message);
         drop(queue);
@@ -126,6 +128,7 @@ impl Pipe {
         let Some(message) = queue.messages.pop_front() else {
             return queue.ended.clone().map(Err);
         };
+
         queue.bytes -= message.len() + OVERHEAD_BYTES;
         drop(queue);
         self.ring();

@@ -49,6 +49,7 @@ impl MemoryTransport {
         if !any && bind.host() != self.name {
             return Err(refuse(ErrorKind::AddrNotAvailable));
         }
+
         let mut state = self.network.state.lock();
         let port = if bind.port() == 0 { state.free_port(&self.name) } else { bind.port() };
         let endpoint = (self.name.clone(), port);
@@ -73,6 +74,7 @@ impl MemoryTransport {
                 changed.await;
             }
         };
+
         let within = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
         let timed_out =
             |_| TransportError::TimedOut { peer: named(endpoint), after_ms: HANDSHAKE_TIMEOUT_MS };
@@ -180,6 +182,7 @@ impl MemoryFanout {
             fan.subscribers.retain(|(_, pipe)| !gone.iter().any(|gone| Arc::ptr_eq(gone, pipe)));
             change(fan)
         };
+
         for pipe in cut {
             pipe.cut(cause);
         }
@@ -304,6 +307,7 @@ impl Transport for MemoryTransport {
         if !fan.admitted.remove(&capability) {
             return Err(closed("the capability is unknown or used"));
         }
+
         fan.subscribers.push((capability, pipe.clone()));
         drop(state);
         Ok(Box::new(MemorySubscription { pipe, peer: address.to_string() }))

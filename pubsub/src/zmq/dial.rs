@@ -43,6 +43,7 @@ async fn open(
         violation_log.ended(called.ip(), called.port(), &reason);
         return Err(closed(reason.to_string()));
     }
+
     let outer_ahead = reader.into_buffer();
     let socket = sockets.dealer().await.map_err(closed)?;
     let (number, queue) = socket.connection();
@@ -52,6 +53,7 @@ async fn open(
     let limits = limits.clone();
     let connection =
         Connection { flow: flow_here, place: None, peer: called, port: called.port(), limits };
+
     let standing = socket.clone();
     let needed = flow.clone();
     let violation_log = violation_log.clone();
@@ -61,6 +63,7 @@ async fn open(
         needed.dropped().await;
         drop(standing);
     });
+
     let guard = Arc::new(LinkGuard(flow.clone()));
     Ok(Link {
         sender: Box::new(DealtSender { flow: flow.clone(), number, socket, _guard: guard.clone() }),

@@ -105,6 +105,7 @@ pub(super) fn ready(socket: &str, identity: &[u8]) -> Vec<u8> {
     if !identity.is_empty() {
         property(&mut body, "Identity", identity);
     }
+
     let mut frame = vec![COMMAND, cast::saturating::<u8>(body.len())];
     frame.append(&mut body);
     frame
@@ -123,6 +124,7 @@ pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), F
     if !frame.command {
         return Err(FrameError::Ready("is missing"));
     }
+
     let mut rest =
         frame.body().strip_prefix(b"\x05READY").ok_or(FrameError::Ready("has another name"))?;
     let mut found = None;
@@ -141,11 +143,13 @@ pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), F
             found = Some(value);
         }
     }
+
     let found = found.ok_or(FrameError::Ready("names no socket type"))?;
     if found != expected.as_bytes() {
         let found = String::from_utf8_lossy(found).chars().take(20).collect();
         return Err(FrameError::SocketType { found, expected });
     }
+
     Ok(())
 }
 
@@ -205,6 +209,7 @@ fn header(buffer: &BytesMut, max: usize) -> Result<Option<(usize, usize)>, Frame
     if flags & !(MORE | LONG | COMMAND) != 0 || flags & (MORE | COMMAND) == MORE | COMMAND {
         return Err(FrameError::Flags(flags));
     }
+
     rest.advance(1);
     let (header, len) = if flags & LONG != 0 {
         let Some(len) = rest.first_chunk::<8>() else { return Ok(None) };
@@ -213,6 +218,7 @@ fn header(buffer: &BytesMut, max: usize) -> Result<Option<(usize, usize)>, Frame
         let Some(len) = rest.first() else { return Ok(None) };
         (2, u64::from(*len))
     };
+
     match usize::try_from(len) {
         Ok(body) if body <= max => Ok(Some((header, body))),
         Ok(_) | Err(_) => Err(FrameError::Large { len, max }),
@@ -227,6 +233,7 @@ pub(super) fn pong(frame: &Frame) -> Option<Bytes> {
     if context.len() > HEARTBEAT_CONTEXT_BYTES_MAX {
         return None;
     }
+
     let mut answer = vec![COMMAND, cast::saturating::<u8>(5 + context.len())];
     answer.extend_from_slice(b"\x04PONG");
     answer.extend_from_slice(context);
@@ -243,6 +250,7 @@ pub(super) fn message(body: &[u8]) -> Bytes {
             frame.extend_from_slice(&(body.len() as u64).to_be_bytes());
         }
     }
+
     frame.extend_from_slice(body);
     frame.into()
 }
@@ -285,6 +293,7 @@ mod tests {
             bent[at] = value;
             assert!(matches!(check_greeting(&bent), Err(FrameError::Greeting(_))), "byte {at}");
         }
+
         let mut newer = greeting();
         (newer[10], newer[11]) = (3, 1);
         assert_eq!(check_greeting(&newer), Ok(()), "a newer peer speaks 3.0 to us");
@@ -299,6 +308,7 @@ mod tests {
         };
         assert_eq!(check(&ready("DEALER", b"")), Ok(()));
         assert_eq!(check(&ready("DEALER", b"\x01")), Err(FrameError::Identity));
+
         let wrong = FrameError::SocketType { found: "SUB".into(), expected: "DEALER" };
         assert_eq!(check(&ready("SUB", b"")), Err(wrong));
         assert_eq!(check(&message(b"\x05READY")), Err(FrameError::Ready("is missing")));
@@ -309,6 +319,7 @@ mod tests {
             check(b"\x04\x0c\x05READY\x01a\xff\xff\xff\xff"),
             Err(FrameError::Ready("is torn"))
         );
+
         let mut empty = b"\x04\x13\x05READY".to_vec();
         property(&mut empty, "Identity", b"");
         assert_eq!(
@@ -342,6 +353,7 @@ mod tests {
         assert_eq!(answer(b"\x04\x06\x04PING\x00"), None, "without its time to live");
         assert_eq!(answer(&message(b"\x04PING\x00\x00")), None, "a message is none");
         assert_eq!(answer(b"\x04\x05\x04PONG"), None);
+
         let long = [b"\x04\x18\x04PING\x00\x00".as_slice(), &[7; 17]].concat();
         assert_eq!(answer(&long), None);
     }

@@ -29,13 +29,16 @@ fn advance(read: &mut Read, buffer: &mut BytesMut) -> Result<(), FrameError> {
         read.taken += GREETING_BYTES;
         read.greeted = true;
     }
+
     loop {
         let max = if read.ready { BODY_BYTES_MAX } else { READY_BYTES_MAX };
         let wanted = missing(buffer, max);
         assert!(wanted <= max + 9, "{wanted} bytes are asked for");
+
         let Some(frame) = take_frame(buffer, max)? else { return Ok(()) };
         assert!(frame.body().len() <= max);
         read.taken += frame.raw.len();
+
         if read.ready {
             let frame = frame.whole_message()?;
             let again = take_frame(&mut BytesMut::from(&message(frame.body())[..]), max)?;
@@ -84,8 +87,10 @@ fn fuzz_zmtp() {
     for body in [&b""[..], b"a", &[7; 200], b"\x00\x01"] {
         talk.extend_from_slice(&message(body));
     }
+
     let mut long = hello.clone();
     long.extend_from_slice(b"\x02\x00\x00\x00\x00\x00\x00\x00\x03abc");
+
     // An empty identity is none, and names are compared without their case.
     let named = [
         greeting().as_slice(),
@@ -95,5 +100,6 @@ fn fuzz_zmtp() {
     for (name, bytes) in [("hello", &hello), ("talk", &talk), ("long", &long), ("named", &named)] {
         saltern_wire::keep!("zmtp", name, bytes);
     }
+
     saltern_wire::fuzz!("zmtp", zmtp);
 }

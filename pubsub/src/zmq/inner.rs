@@ -54,6 +54,7 @@ impl PrivateDirectory {
             let path = dir.path().join(LOCK);
             let lock = File::create_new(&path)?;
             flock(&lock, FlockOperation::LockExclusive)?;
+
             // Another process that cleaned up may have taken it for stale before it was locked.
             if path.exists() {
                 return Ok(Self { dir, _lock: lock, next: AtomicU64::new(0) });
@@ -84,6 +85,7 @@ fn remove_stale(place: &Path) {
         let own =
             entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == getuid().as_raw());
         let lock = own.then(|| File::open(path.join(LOCK)));
+
         // A directory without a lock is just being made.
         if let Some(Ok(lock)) = lock
             && flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok()
@@ -141,6 +143,7 @@ mod tests {
             [&dead, &foreign, &used, &new].map(|path| path.exists()),
             [false, true, true, true]
         );
+
         drop(held);
         remove_stale(place.path());
         assert!(!used.exists(), "its process is gone");

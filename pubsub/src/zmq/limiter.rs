@@ -105,6 +105,7 @@ impl ConnectionLimiter {
             }
             Err(refused) => refused,
         };
+
         drop(occupancy);
         let (counter, reason) = match refused {
             ConnectionLimitError::Rate => (&counters.refused_rate, "refused_rate"),
@@ -112,6 +113,7 @@ impl ConnectionLimiter {
             ConnectionLimitError::Source => (&counters.refused_address, "refused_address"),
             ConnectionLimitError::Unproven => (&counters.refused_unproven, "refused_unproven"),
         };
+
         self.violation_log.refused(address, self.port, counter, reason);
         None
     }
@@ -135,6 +137,7 @@ impl Occupancy {
         if !self.sources.contains_key(&from) && self.sources.len() >= SOURCES_MAX {
             self.sources.retain(|_, source| source.all > 0);
         }
+
         let full = u64::from(limits.arrivals_per_address_burst) * 1000;
         let known = self.sources.entry(from);
         let source =
@@ -148,11 +151,14 @@ impl Occupancy {
         if source.tokens < 1000 {
             return Err(ConnectionLimitError::Rate);
         }
+
         source.tokens -= 1000;
         if source.all >= limits.connections_per_address_max {
             return Err(ConnectionLimitError::Source);
         }
+
         let own = source.unproven.len();
+
         // An unproven connection is displaced at the overall limit too: for a moment there is one
         // connection too many.
         if self.all >= limits.connections_max && !self.displace(own, now) {
@@ -164,6 +170,7 @@ impl Occupancy {
         let Some(source) = self.sources.get_mut(&from) else {
             return Err(ConnectionLimitError::Unproven);
         };
+
         let number = self.next;
         let cut = CancellationToken::new();
         source.all += 1;
@@ -181,11 +188,13 @@ impl Occupancy {
         else {
             return false;
         };
+
         let more = most.unproven.len() > own;
         let Some(oldest) = most.unproven.first_entry() else { return false };
         if !more && now.saturating_sub(oldest.get().since) < PATIENCE {
             return false;
         }
+
         oldest.remove().cut.cancel();
         self.unproven -= 1;
         true
@@ -267,13 +276,16 @@ mod tests {
         let [mut first, second] = [(); 2].map(|()| limiter.enter(NEAR).expect("room"));
         first.prove();
         assert!(limiter.enter(NEAR).is_none(), "two from one address, of this machine or not");
+
         let third = limiter.enter(FAR).expect("room");
         assert!(limiter.enter(FAR).is_none(), "full");
         drop(second);
         assert!(limiter.enter(FAR).is_some());
+
         let counters = &limiter.violation_log.counters;
         let refused = [&counters.refused_address, &counters.refused_full];
         assert_eq!(refused.map(|counter| counter.load(Relaxed)), [1, 1]);
+
         let violations = limiter.violation_log.violations.top();
         assert!(violations.iter().any(|violation| (violation.address, violation.reason) == (NEAR, "refused_address")));
         drop((first, third));
@@ -291,6 +303,7 @@ mod tests {
         let occupancy: Vec<_> =
             (0..4).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
         assert!(limiter.enter_at(NEAR, now).is_none(), "its source is at the limit");
+
         let mut far = limiter.enter_at(FAR, now).expect("another source");
         let cut = |place: &Permit| place.cut().is_cancelled();
         assert_eq!(
@@ -298,10 +311,12 @@ mod tests {
             [true, false, false, false],
             "the oldest"
         );
+
         far.prove();
         assert!(!far.cut().is_cancelled());
         let _next = limiter.enter_at(NEAR, now).expect("a place is free again");
         assert!(limiter.enter_at(NEAR, now + PATIENCE / 2).is_none());
+
         let _later = limiter.enter_at(NEAR, now + PATIENCE).expect("they have had their time");
         assert!(cut(&occupancy[1]) && !cut(&occupancy[2]));
         drop(occupancy);
@@ -317,6 +332,7 @@ mod tests {
         let occupancy: Vec<_> =
             (0..3).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
         assert!(limiter.enter_at(NEAR, now).is_none(), "it cannot displace its own source");
+
         let _other = limiter.enter_at(FAR, now).expect("an unproven one is displaced");
         assert!(occupancy[0].cut().is_cancelled() && !fleet.cut().is_cancelled());
     }
@@ -331,6 +347,7 @@ mod tests {
         assert_eq!(come(FAR, now), 5, "each source for itself");
         assert_eq!(come(NEAR, now + Duration::from_millis(300)), 3, "ten a second");
         assert_eq!(come(NEAR, now + Duration::from_secs(60)), 5, "and never more than the burst");
+
         let neighbours: [IpAddr; 2] =
             ["2001:db8::1", "2001:db8::ffff:2"].map(|text| text.parse().expect("valid"));
         assert_eq!(neighbours.map(|address| come(address, now)), [5, 0], "a /64 is one source");

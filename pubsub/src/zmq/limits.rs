@@ -68,6 +68,7 @@ impl Default for ConnectionLimits {
         let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile)
             .current
             .unwrap_or(1 << 20);
+
         // A small limit still serves a few.
         let usable = descriptors.saturating_sub(DESCRIPTORS_RESERVED).max(descriptors / 2);
         let connections_max = cast::saturating::<usize>(usable / DESCRIPTORS_PER_MINION);

@@ -85,10 +85,12 @@ impl Mux {
     pub(super) fn channel(&self, number: Number) -> MuxChannel {
         let (tell, messages) = mpsc::unbounded_channel();
         let mut channels = self.0.channels.lock();
+
         // One that comes after the end is over at once.
         if !self.0.over.is_cancelled() {
             channels.insert(number, tell);
         }
+
         drop(channels);
         MuxChannel { mux: self.clone(), number, messages }
     }
@@ -147,12 +149,14 @@ async fn inward(
             pieces.push_back(number_frame(number));
             pieces.push_back(message);
         }
+
         while !pieces.is_empty() {
             if let Err(error) = write_some(stream, &mut pieces).await {
                 return error;
             }
         }
     }
+
     StreamError::Closed
 }
 
@@ -163,6 +167,7 @@ async fn outward(mut reader: FrameReader<'_, UnixStream>, shared: &Shared) -> St
             Ok(addressed) => addressed,
             Err(error) => return error,
         };
+
         // Messages for a connection that has ended are dropped.
         if let Some(channel) = shared.channels.lock().get(&number) {
             let _ = channel.send(message);
@@ -179,6 +184,7 @@ async fn addressed(
     if !front.more {
         return Err(FrameError::Multipart.into());
     }
+
     let message = reader.next().await?.whole_message()?;
     Ok((number, (own(&message.raw), message.body().len())))
 }

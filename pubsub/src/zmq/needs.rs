@@ -119,6 +119,7 @@ impl Needs {
     /// Compares them with what there is; the first that is missing is named.
     pub fn check(&self, room: &Room) -> Result<(), Shortage> {
         let minions = self.minions;
+
         // One is the least that can be set; who cannot have that much has to raise the limit.
         let fitting = |fits: &dyn Fn(&Self) -> bool| {
             let mut low = 1;
@@ -129,21 +130,25 @@ impl Needs {
             }
             low
         };
+
         if self.descriptors > room.descriptors {
             let needed = self.descriptors;
             let given = room.descriptors;
             let fits = fitting(&|needs| needs.descriptors <= given);
             return Err(Shortage::Descriptors { minions, needed, given, fits });
         }
+
         if self.backlog > room.backlog {
             return Err(Shortage::Backlog { minions, needed: self.backlog, given: room.backlog });
         }
+
         if self.socket_bytes > room.socket_bytes {
             let needed = self.socket_bytes;
             let given = room.socket_bytes;
             let fits = fitting(&|needs| needs.socket_bytes <= given);
             return Err(Shortage::SocketMemory { minions, needed, given, fits });
         }
+
         Ok(())
     }
 }
@@ -213,10 +218,12 @@ mod tests {
         {
             assert!(text.contains(words), "{words} in {text}");
         }
+
         assert!(Needs::of(7_976).check(&Room { descriptors: 20_000, ..PLENTY }).is_ok());
         assert!(Needs::of(7_977).check(&Room { descriptors: 20_000, ..PLENTY }).is_err());
         let text = refused(Room { backlog: 128, ..PLENTY });
         assert!(text.contains("net.core.somaxconn=4096") && text.contains("is 128"), "{text}");
+
         let text = refused(Room { socket_bytes: 1 << 20, ..PLENTY });
         assert!(text.contains("net.ipv4.tcp_mem") && text.contains("1048576"), "{text}");
     }

@@ -45,6 +45,7 @@ pub(super) async fn bind(
             "the name has no address",
         )));
     };
+
     let listener = bind_socket(socket_address).map_err(refuse)?;
     let port = listener.local_addr().map_err(refuse)?.port();
     Ok((listener, Address::new(address.host(), port)))
@@ -71,6 +72,7 @@ pub(super) async fn accept(
             accepted = listener.accept() => accepted,
             () = closing.cancelled() => return,
         };
+
         match accepted {
             Ok((stream, address)) => {
                 count(&limiter.violation_log.counters.accepted);
@@ -140,6 +142,7 @@ pub(super) async fn connect(
             .await;
     let found = found.map_err(|_| timed_out())?;
     let refuse = |source| TransportError::Address { address: address.clone(), source };
+
     let candidates: Vec<_> = found.map_err(refuse)?.collect();
     let share = within / cast::saturating::<u32>(candidates.len().max(1));
     let mut failure =
@@ -158,6 +161,7 @@ pub(super) async fn connect(
             Err(_) => timed_out(),
         };
     }
+
     Err(failure)
 }
 
@@ -192,6 +196,7 @@ pub(super) async fn in_time<T>(
     if let Some(peer) = called.0.get() {
         violation_log.ended(peer.ip(), peer.port(), &CutReason::TimedOut(within.as_millis()));
     }
+
     let after_ms = cast::millis(within);
     Err(TransportError::TimedOut { peer: address.to_string(), after_ms })
 }

@@ -116,6 +116,7 @@ impl Subscribers {
             queue.bytes = welcome.len();
             queue.frames.push_back(welcome);
         }
+
         let number = hub.subscribers.next.fetch_add(1, Relaxed);
         hub.subscribers.queues.lock().insert(number, subscriber.clone());
         Registration { hub: hub.clone(), number, subscriber }
@@ -130,6 +131,7 @@ impl Subscribers {
             if queue.end.is_some() {
                 continue;
             }
+
             queue.bytes += frame.len();
             queue.frames.push_back(frame.clone());
             let all = self.waiting_bytes.fetch_add(frame.len(), Relaxed) + frame.len();
@@ -137,6 +139,7 @@ impl Subscribers {
             if crowded || queue.bytes > limits.subscriber_queue_bytes_max {
                 self.end(&mut queue, QueueEnd::Evicted);
             }
+
             drop(queue);
             subscriber.bell.notify_one();
         }
@@ -181,6 +184,7 @@ impl Registration {
         if queue.frames.is_empty() {
             return Ok(WriteStatus { waits: false, written: queue.written, end: queue.end });
         }
+
         let slices: Vec<_> =
             queue.frames.iter().take(WRITE_SLICES).map(|frame| IoSlice::new(frame)).collect();
         let written = match outer.try_write_vectored(&slices) {
@@ -191,6 +195,7 @@ impl Registration {
         self.hub.subscribers.waiting_bytes.fetch_sub(written, Relaxed);
         queue.bytes -= written;
         queue.written += written as u64;
+
         let mut left = written;
         while let Some(frame) = queue.frames.front_mut() {
             if left < frame.len() {
@@ -200,9 +205,11 @@ impl Registration {
             left -= frame.len();
             queue.frames.pop_front();
         }
+
         if queue.frames.is_empty() {
             queue.frames = VecDeque::new();
         }
+
         Ok(WriteStatus { waits: !queue.frames.is_empty(), written: queue.written, end: queue.end })
     }
 }
@@ -226,6 +233,7 @@ pub(super) async fn carry(hub: &Hub) -> StreamError {
         }
         Err(error) => error,
     };
+
     hub.handle_pub_lost();
     hub.subscribers.cut_all();
     error
@@ -239,6 +247,7 @@ async fn enter(hub: &Hub) -> Result<(tokio::net::UnixStream, bytes::BytesMut, u6
     for topic in [DATA, PROBE] {
         write_all(&stream, &mut message(&[SUBSCRIBE, topic])).await?;
     }
+
     let mut frames = FrameReader::resume(&stream, ahead, FANOUT_FRAME_BYTES_MAX);
     let newest = loop {
         let frame = frames.next().await?;
@@ -252,6 +261,7 @@ async fn enter(hub: &Hub) -> Result<(tokio::net::UnixStream, bytes::BytesMut, u6
             break number;
         }
     };
+
     let ahead = frames.into_buffer();
     Ok((stream, ahead, newest))
 }
@@ -272,12 +282,14 @@ async fn distribute(
             header = read_header(frame.body());
             continue;
         }
+
         // A probe that was under way when it was no longer wanted has no header.
         let Some((DATA, number)) = header.take() else { continue };
         hub.handle_taken(frame.body().len());
         if number != newest + 1 {
             hub.subscribers.cut_all();
         }
+
         newest = number;
         let raw = if frame.raw.len() < FRAME_COPIED_BYTES {
             Bytes::copy_from_slice(&frame.raw)

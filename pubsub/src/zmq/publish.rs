@@ -148,6 +148,7 @@ impl Fanout for ZmqFanout {
             );
             return;
         }
+
         let queued = self.hub.queued_bytes.fetch_add(len, Relaxed) + len;
         if queued > QUEUE_BYTES_MAX || self.queue.send(frame).is_err() {
             self.hub.queued_bytes.fetch_sub(len, Relaxed);
@@ -183,6 +184,7 @@ impl Drop for ZmqFanout {
     fn drop(&mut self) {
         proxy::close_port(&self.port);
         self.stop.cancel();
+
         if let Some(thread) = self.thread.take()
             && thread.thread().id() != std::thread::current().id()
             && thread.join().is_err()
@@ -202,6 +204,7 @@ pub(super) async fn fanout(
     let refuse = |source| TransportError::Address { address: bind.clone(), source };
     let (port, address) = proxy::bind(bind).await?;
     let listener = port.try_clone().map_err(refuse)?;
+
     let (private, publisher) = dir.listen().map_err(refuse)?;
     let hub = Arc::new(Hub {
         limits,
@@ -216,6 +219,7 @@ pub(super) async fn fanout(
         queued_bytes: AtomicUsize::new(0),
         left_out: AtomicU64::new(0),
     });
+
     let (queue, frames) = mpsc::unbounded_channel();
     let stop = CancellationToken::new();
     let runtime =
@@ -260,6 +264,7 @@ impl Stage {
                 return;
             }
         };
+
         let _ = started.send(Ok(()));
         let limiter =
             ConnectionLimiter::new(hub.limits.clone(), hub.violation_log.clone(), hub.port);
@@ -269,6 +274,7 @@ impl Stage {
                 // Ends with its connection, or with the runtime.
                 tokio::spawn(subscriber_task::serve(entrance.clone(), outer, peer, place));
             });
+
         tokio::select! {
             () = accepting => {}
             () = conduct(&hub, socket, frames) => {}
@@ -292,6 +298,7 @@ async fn keep_reading(hub: &Hub) {
 async fn conduct(hub: &Hub, mut socket: PubSocket, mut frames: mpsc::UnboundedReceiver<Bytes>) {
     let mut probing = tokio::time::interval(PROBE_INTERVAL);
     probing.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     let mut in_force = hub.in_force.subscribe();
     let mut newest = 0;
     loop {
@@ -314,10 +321,12 @@ async fn conduct(hub: &Hub, mut socket: PubSocket, mut frames: mpsc::UnboundedRe
                 Err(_) => return,
             },
         };
+
         if let Err(error) = sent {
             tracing::error!(%error, "the fan-out socket failed");
             return;
         }
+
         while hub.under_way_bytes.load(Relaxed) > UNDER_WAY_BYTES_MAX {
             // The bell may ring between the look and the wait, so the wait is short.
             let _ = tokio::time::timeout(TAKEN_INTERVAL, hub.taken.notified()).await;

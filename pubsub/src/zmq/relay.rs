@@ -101,6 +101,7 @@ impl Flow {
             let cause = format!("a message of {len} bytes, the limit is {NOISE_MESSAGE_BYTES_MAX}");
             return Err(TransportError::Protocol { peer: self.peer.clone(), cause });
         }
+
         tokio::select! {
             biased;
             () = self.over.cancelled() => Err(self.closed()),
@@ -200,6 +201,7 @@ pub(super) async fn relay(streams: Streams, connection: Connection, violation_lo
     if place.is_none() {
         flow.proven.cancel();
     }
+
     let reason = {
         let outer_reader = FrameReader::resume(&outer, outer_ahead, first_bytes_max);
         let stall_timeout = limits.stall_timeout;
@@ -210,6 +212,7 @@ pub(super) async fn relay(streams: Streams, connection: Connection, violation_lo
             stall_timeout,
             violation_log: &violation_log,
         };
+
         tokio::select! {
             reason = inbound(outer_reader, inward, (&flow, limits.handshake_timeout), heartbeats) => reason,
             reason = outbound(outward, ways_out, answers) => reason,
@@ -217,6 +220,7 @@ pub(super) async fn relay(streams: Streams, connection: Connection, violation_lo
             reason = crowded(cut) => reason,
         }
     };
+
     drop(outer);
     violation_log.ended(peer.ip(), port, &reason);
     tracing::debug!(peer = %flow.peer, %reason, "a session link ended");
@@ -241,6 +245,7 @@ async fn inbound(
     if let Err(error) = inward.send(control(OPENED)) {
         return CutReason::Failed(error);
     }
+
     loop {
         let frame = loop {
             tokio::select! {
@@ -261,6 +266,7 @@ async fn inbound(
                 },
             }
         };
+
         let frame = match frame {
             Ok(frame) => frame,
             Err(error) => return error.into(),
@@ -270,6 +276,7 @@ async fn inbound(
             let _ = heartbeats.try_send(answer);
             continue;
         }
+
         let frame = match frame.whole_message() {
             Ok(frame) => frame,
             Err(error) => return StreamError::from(error).into(),
@@ -313,9 +320,11 @@ async fn outbound(
                 continue;
             }
         };
+
         if let Err(reason) = way.write(&mut raw).await {
             return reason;
         }
+
         way.flow.outbound.add_permits(cost(len) as usize);
         if sent < SENT_UNPROVEN {
             sent += 1;

@@ -66,6 +66,7 @@ impl Entrance {
             }
             () = cut.cancelled() => Err(CutReason::Crowded),
         };
+
         let streams = match ready {
             Ok(streams) => streams,
             Err(reason) => {
@@ -74,6 +75,7 @@ impl Entrance {
                 return;
             }
         };
+
         let flow = Flow::new(peer.to_string());
         self.arriving.lock().insert(number, flow.clone());
         let port = self.port;
@@ -141,6 +143,7 @@ pub(super) async fn listen(
         .bind_listener(private)
         .await
         .map_err(|error| refuse(std::io::Error::other(error.to_string())))?;
+
     // It ends with the ROUTER, which ends with its last link.
     let entered = inner::enter(&router, "DEALER", PROXY, "ROUTER").await;
     let (stream, ahead) =
@@ -149,6 +152,7 @@ pub(super) async fn listen(
     let closing = CancellationToken::new();
     let (accepted, links) = mpsc::channel(limits.connections_max.clamp(1, 1 << 16));
     let limiter = ConnectionLimiter::new(limits.clone(), violation_log.clone(), address.port());
+
     let entrance = Arc::new(Entrance {
         _dir: dir,
         mux,
@@ -158,6 +162,7 @@ pub(super) async fn listen(
         numbers: AtomicU64::new(0),
         arriving: Mutex::default(),
     });
+
     let (sender, receiver) = socket.split();
     tokio::spawn(route(sender, receiver, entrance.clone(), accepted, closing.clone()));
     let serving = closing.clone();
@@ -181,10 +186,12 @@ async fn route(
         if closing.is_cancelled() && links.is_empty() {
             return;
         }
+
         let message = tokio::select! {
             message = receiver.recv() => message,
             () = closing.cancelled(), if links.is_empty() => return,
         };
+
         let frames = match message {
             Ok(message) => message.into_vec(),
             Err(error) => {
@@ -192,6 +199,7 @@ async fn route(
                 return;
             }
         };
+
         match frames.as_slice() {
             [_, from, body] => {
                 let link = number(from).and_then(|number| links.get(&number));
@@ -210,6 +218,7 @@ async fn route(
                         sender.clone(),
                         queue,
                     );
+
                     if accepted.try_send(link).is_ok() {
                         links.insert(number, messages);
                     }

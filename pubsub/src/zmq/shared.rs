@@ -81,10 +81,12 @@ impl<S> Shared<S> {
         let number = self.numbers.fetch_add(1, Relaxed);
         let (inbox, queue) = mpsc::unbounded_channel();
         let mut inboxes = self.inboxes.lock();
+
         // One that comes after the end is over at once.
         if !self.mux.over().is_cancelled() {
             inboxes.insert(number, inbox);
         }
+
         drop(inboxes);
         (number, queue)
     }
@@ -205,6 +207,7 @@ async fn open_dealer(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<Shared<D
     socket.bind_listener(private).await.map_err(Error::other)?;
     let (stream, ahead) =
         inner::enter(&path, "ROUTER", &[], "DEALER").await.map_err(Error::other)?;
+
     // A message that comes through shows that the socket has taken the connection.
     write_all(&stream, &mut control(OPENED)).await.map_err(Error::other)?;
     socket.recv().await.map_err(Error::other)?;
@@ -221,6 +224,7 @@ async fn open_subscriber(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<Shar
     socket.subscribe("").await.map_err(Error::other)?;
     socket.bind_listener(private).await.map_err(Error::other)?;
     let (stream, ahead) = inner::enter(&path, "PUB", &[], "SUB").await.map_err(Error::other)?;
+
     // Its subscription shows that the socket has taken the connection; it goes no further than
     // this.
     let mut reader = FrameReader::resume(&stream, ahead, READY_BYTES_MAX);
@@ -247,11 +251,13 @@ mod tests {
         let sockets = Sockets::new(Arc::new(PrivateDirectory::make().expect("a directory")));
         let socket = sockets.subscriber().await.expect("a socket");
         assert!(Arc::ptr_eq(&socket, &sockets.subscriber().await.expect("the same")));
+
         let (one, mut first) = socket.connection();
         let (other, mut second) = socket.connection();
         for (number, body) in [(one, "a"), (other, "b"), (one, "c")] {
             socket.mux.sender(number).send(message(body.as_bytes())).expect("it is carried");
         }
+
         socket.mux.sender(one).send(control(CLOSED)).expect("it is carried");
         socket.mux.sender(one).send(message(b"late")).expect("it is carried");
         assert_eq!(next(&mut first).await.as_deref(), Some(b"a".as_slice()));
@@ -271,6 +277,7 @@ mod tests {
         let (_, mut queue) = socket.connection();
         socket.mux.over().cancel();
         assert_eq!(next(&mut queue).await, None);
+
         let (_, mut late) = socket.connection();
         assert_eq!(next(&mut late).await, None, "one that comes after the end is over at once");
         let new = sockets.dealer().await.expect("a new one");

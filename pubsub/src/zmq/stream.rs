@@ -149,10 +149,12 @@ impl<'a, S: Stream> FrameReader<'a, S> {
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
         }
+
         loop {
             tokio::task::consume_budget().await;
             self.stream.readable().await?;
             self.buffer.reserve(wanted.clamp(self.read_bytes_min, READ_BYTES.end));
+
             match self.stream.try_read(&mut self.buffer) {
                 Ok(0) => return Err(StreamError::Closed),
                 Ok(_) => return Ok(()),
@@ -195,6 +197,7 @@ pub(super) async fn write_some<S: Stream>(
         Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
         Err(error) => return Err(error.into()),
     };
+
     while let Some(piece) = pieces.front_mut() {
         if written < piece.len() {
             piece.advance(written);
@@ -203,6 +206,7 @@ pub(super) async fn write_some<S: Stream>(
         written -= piece.len();
         pieces.pop_front();
     }
+
     Ok(())
 }
 

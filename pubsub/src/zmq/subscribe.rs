@@ -60,9 +60,11 @@ async fn open(
         blame(error);
         return Err(refused);
     }
+
     let mut key = vec![SUBSCRIBE];
     key.extend_from_slice(&capability.0);
     write_all(&outer, &mut message(&key)).await.map_err(|error| closed(&error))?;
+
     let welcome = match reader.next().await {
         Ok(welcome) => welcome,
         Err(StreamError::Closed) => {
@@ -77,11 +79,13 @@ async fn open(
             return Err(refused);
         }
     };
+
     if welcome.command || welcome.more || !welcome.body().is_empty() {
         let cause = "its first frame is no welcome".into();
         blame(FrameError::Command.into());
         return Err(TransportError::Protocol { peer, cause });
     }
+
     let outer_ahead = reader.into_buffer();
     let socket = sockets.subscriber().await.map_err(|error| closed(&error))?;
     let (number, queue) = socket.connection();
@@ -93,6 +97,7 @@ async fn open(
         violation_log.clone(),
         master,
     ));
+
     let guard = Arc::new(LinkGuard(flow.clone()));
     Ok(Box::new(Inbox { flow, queue, _guard: guard }))
 }
@@ -115,8 +120,10 @@ async fn relay(
     drop(outer);
     violation_log.ended(master.ip(), master.port(), &reason);
     flow.end(&reason);
+
     // It fails if the socket behind is gone, which is no loss.
     let _ = inward.send(control(CLOSED));
+
     // The last frames are on their way through the socket.
     flow.dropped().await;
 }
@@ -131,6 +138,7 @@ async fn carry(
             Ok(frame) => frame,
             Err(error) => return error.into(),
         };
+
         let frame = match frame.whole_message() {
             Ok(frame) if frame.body().is_empty() => {
                 return StreamError::from(FrameError::Command).into();
@@ -138,6 +146,7 @@ async fn carry(
             Ok(frame) => frame,
             Err(error) => return StreamError::from(error).into(),
         };
+
         if let Err(reason) = flow.admit(frame.body().len()).await {
             return reason;
         }

@@ -26,6 +26,7 @@ pub(super) async fn serve(hub: Arc<Hub>, outer: TcpStream, peer: SocketAddr, mut
         }
         () = cut.cancelled() => Err(CutReason::Crowded),
     };
+
     let reason = match admitted {
         Ok(admitted) => {
             place.prove();
@@ -33,6 +34,7 @@ pub(super) async fn serve(hub: Arc<Hub>, outer: TcpStream, peer: SocketAddr, mut
         }
         Err(reason) => reason,
     };
+
     hub.violation_log.ended(peer.ip(), hub.port, &reason);
     tracing::debug!(%peer, %reason, "a subscriber's connection ended");
 }
@@ -69,19 +71,23 @@ async fn admit(hub: &Arc<Hub>, outer: &TcpStream) -> Result<Admitted, CutReason>
     if !reader.into_buffer().is_empty() {
         return Err(StreamError::Frame(FrameError::Subscription).into());
     }
+
     let mut in_force = hub.in_force.subscribe();
     if in_force.wait_for(|in_force| *in_force).await.is_err() {
         return Err(CutReason::Dropped);
     }
+
     Ok(Admitted { _ticket: ticket, revoked, registration: Subscribers::join(hub) })
 }
 
 /// Carries frames until the connection ends.
 async fn attend(hub: &Hub, outer: &TcpStream, admitted: Admitted) -> CutReason {
     let Admitted { _ticket, revoked, registration } = admitted;
+
     // A peer that takes nothing is cut after one to two of these, however little waits for it.
     let mut looks = tokio::time::interval(hub.limits.stall_timeout);
     looks.reset();
+
     let mut stuck = None;
     loop {
         tokio::task::consume_budget().await;
@@ -94,6 +100,7 @@ async fn attend(hub: &Hub, outer: &TcpStream, admitted: Admitted) -> CutReason {
             Some(QueueEnd::Gapped) => return CutReason::Gapped,
             None => {}
         }
+
         tokio::select! {
             biased;
             () = revoked.cancelled() => return CutReason::Revoked,
@@ -124,6 +131,7 @@ async fn silence(outer: &TcpStream) -> StreamError {
         if let Err(error) = outer.readable().await {
             return error.into();
         }
+
         match outer.try_read(&mut [0; 1]) {
             Ok(0) => return StreamError::Closed,
             Ok(_) => return FrameError::Command.into(),

@@ -149,6 +149,7 @@ impl CutReason {
             Self::Failed(_) => (&counters.failed, None),
             Self::Dropped => return None,
         };
+
         Some((counter, blame))
     }
 }
@@ -245,6 +246,7 @@ impl Violations {
             table.unsaid += 1;
             return;
         }
+
         table.lines += 1;
         let more = std::mem::take(&mut table.unsaid);
         drop(table);
@@ -269,6 +271,7 @@ impl Violations {
                 .push(Violation { count: row.violation.count - row.told, ..row.violation.clone() });
             row.told = row.violation.count;
         }
+
         news.violations.sort_by_key(|violation| std::cmp::Reverse(violation.count));
         news
     }
@@ -285,6 +288,7 @@ impl Table {
             row.violation.count += 1;
             return row.violation.count;
         }
+
         if self.rows.len() == OFFENDERS_MAX
             && let Some(least) =
                 (0..self.rows.len()).min_by_key(|at| self.rows[*at].violation.count)
@@ -292,6 +296,7 @@ impl Table {
             let row = self.rows.swap_remove(least);
             self.others += row.violation.count - row.told;
         }
+
         self.rows.push(Row { violation: Violation { address, port, reason, count: 1 }, told: 0 });
         1
     }
@@ -312,11 +317,13 @@ mod tests {
             violations.note(address(number), 4506, "bad_greeting");
             violations.note(address(7), 4505, "oversized");
         }
+
         let top = violations.top();
         assert_eq!(top.len(), OFFENDERS_MAX);
         let worst =
             Violation { address: address(7), port: 4505, reason: "oversized", count: 10_000 };
         assert_eq!(top[0], worst);
+
         let news = violations.take();
         let named: u64 = news.violations.iter().map(|violation| violation.count).sum();
         assert_eq!(named + news.others, 20_000, "none is forgotten");
@@ -339,6 +346,7 @@ mod tests {
         for _ in 0..1000 {
             violations.note(address(1), 4506, "bad_frame");
         }
+
         let table = violations.table.lock();
         assert!(
             table.unsaid >= 1000 - 2 * u64::from(LINES_PER_SECOND),

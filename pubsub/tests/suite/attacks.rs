@@ -44,11 +44,13 @@ impl Master {
         let (minion, master) = &mut self.session;
         minion.sender.send(pattern(1, 1000)).await.expect("send");
         assert_eq!(soon("up", master.receiver.recv()).await.expect("recv"), pattern(1, 1000));
+
         master.sender.send(pattern(2, 1000)).await.expect("send");
         assert_eq!(soon("down", minion.receiver.recv()).await.expect("recv"), pattern(2, 1000));
         let (mut minion, mut master) = connected(&self.transport, &mut *self.listener).await;
         minion.sender.send(pattern(3, 1000)).await.expect("send");
         assert_eq!(soon("new", master.receiver.recv()).await.expect("recv"), pattern(3, 1000));
+
         self.fanout.publish(Bytes::from_static(b"still here"));
         assert_eq!(soon("fan-out", self.subscription.recv()).await.expect("recv"), "still here");
     }
@@ -70,6 +72,7 @@ pub fn ready(properties: &[(&str, &[u8])]) -> Vec<u8> {
         body.extend_from_slice(&u32::try_from(value.len()).expect("short").to_be_bytes());
         body.extend_from_slice(value);
     }
+
     let mut frame = vec![4, u8::try_from(body.len()).expect("short")];
     frame.append(&mut body);
     frame
@@ -109,6 +112,7 @@ async fn seventy_three_bytes_do_no_harm() {
             attack(&address, &bytes).await;
         }
     }
+
     assert_eq!(count(&master.counters.oversized), 10);
     master.still_serves().await;
 }
@@ -123,12 +127,14 @@ async fn what_is_too_large_or_does_not_belong_after_the_handshake_is_cut() {
         attack(&session, &[dealer.clone(), after.clone()].concat()).await;
         attack(&fanout, &[subscriber.clone(), after].concat()).await;
     }
+
     until("oversized", || count(&master.counters.oversized) == 4).await;
     for after in
         [b"\x04\x05\x04PING".as_slice(), b"\x01\x00\x00\x00", b"\x80\x00", b"\x04\x06\x05ERROR"]
     {
         attack(&session, &[dealer.as_slice(), after].concat()).await;
     }
+
     until("bad frames", || count(&master.counters.bad_frame) == 4).await;
     master.still_serves().await;
 }
@@ -165,6 +171,7 @@ async fn rubbish_before_and_after_the_greeting_is_cut() {
         };
         (0..len).map(|_| next()).collect()
     };
+
     let mut attacks = 0;
     for address in master.ports() {
         for round in 0..20 {
@@ -178,12 +185,14 @@ async fn rubbish_before_and_after_the_greeting_is_cut() {
             attack(&address, &[greeting(), after].concat()).await;
             attacks += 1;
         }
+
         attack(
             &address,
             b"GET / HTTP/1.1\r\nHost: x\r\n\r\n                                                 ",
         )
         .await;
     }
+
     let counters = &master.counters;
     until("greetings", || count(&counters.bad_greeting) == attacks + 2).await;
     until("frames", || count(&counters.bad_frame) == attacks).await;
@@ -197,6 +206,7 @@ async fn the_silent_and_the_slow_are_cut_in_time() {
         Master::start(ConnectionLimits { handshake_timeout: Duration::from_secs(6), ..quick() })
             .await;
     let [session, fanout] = master.ports();
+
     let subscriber = [greeting(), ready(&[("Socket-Type", b"SUB")])].concat();
     let dealer = greeting();
     let mut held = Vec::new();
@@ -213,10 +223,12 @@ async fn the_silent_and_the_slow_are_cut_in_time() {
         stream.write_all(bytes).await.expect("write");
         held.push(stream);
     }
+
     until("time-outs", || count(&master.counters.timed_out) == 6).await;
     for mut stream in held {
         let _ = soon("the ZMTP proxy closes it", stream.read_to_end(&mut Vec::new())).await;
     }
+
     master.still_serves().await;
 }
 
@@ -233,6 +245,7 @@ async fn a_subscription_without_a_capability_is_cut() {
     ] {
         attack(&fanout, &[subscriber.as_slice(), subscription].concat()).await;
     }
+
     until("capabilities", || count(&master.counters.bad_capability) == 4).await;
     master.still_serves().await;
 }
@@ -274,19 +287,23 @@ async fn too_many_are_refused_by_the_limiter_and_the_rest_are_served() {
     let limits = ConnectionLimits { unproven_max: 8, ..quick() };
     let mut master = Master::start(limits).await;
     let [session, _] = master.ports();
+
     // The minion that is there has proved itself by the second message that it was sent.
     let (_, served) = &mut master.session;
     for number in 0..2 {
         served.sender.send(pattern(number, 10)).await.expect("send");
     }
+
     for number in 0..2 {
         let received = soon("proof", master.session.0.receiver.recv()).await;
         assert_eq!(received.expect("recv"), pattern(number, 10));
     }
+
     let mut flood = Vec::new();
     for _ in 0..20 {
         flood.push(TcpStream::connect((session.host(), session.port())).await.expect("connect"));
     }
+
     until("the flood is refused", || count(&master.counters.refused_unproven) == 12).await;
     drop(flood);
     until("the flood is gone", || count(&master.counters.closed) >= 8).await;

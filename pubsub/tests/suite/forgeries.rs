@@ -94,17 +94,20 @@ async fn frames_that_are_replayed_moved_or_made_up_are_counted_and_nothing_else_
             [1, 2, 3, 4].map(|number| master.seal(&keepalive(number)).expect("short"));
         wire.publish(first.clone());
         assert_eq!(heard(&mut minion).await, keepalive(1), "{name}");
+
         // Again; then the third before the second.
         wire.publish(first);
         wire.publish(third);
         wire.publish(second);
         assert_eq!(heard(&mut minion).await, keepalive(3), "{name}");
+
         // Another master of the cluster that holds the key; one of another cluster; one that was
         // removed, under its own name.
         for (seed, named) in [(3, 1), (66, 1), (4, 9)] {
             let mut impostor = FrameSealer::new(key(named, 1), identity(seed));
             wire.publish(impostor.seal(&keepalive(666)).expect("short"));
         }
+
         // A key of another boot that never came, and a frame of which one bit is another.
         let mut earlier = FrameSealer::new(FanoutKey { stream: 8, ..key(1, 1) }, identity(2));
         wire.publish(earlier.seal(&keepalive(667)).expect("short"));
@@ -114,6 +117,7 @@ async fn frames_that_are_replayed_moved_or_made_up_are_counted_and_nothing_else_
         wire.publish(Bytes::from_static(b"rubbish"));
         wire.publish(fourth);
         assert_eq!(heard(&mut minion).await, keepalive(4), "{name}");
+
         let expected = RefusedFrames {
             malformed: 1,
             wrong_master: 1,
@@ -121,6 +125,7 @@ async fn frames_that_are_replayed_moved_or_made_up_are_counted_and_nothing_else_
             unknown_epoch: 1,
             replayed: 2,
         };
+
         assert_eq!(minion.refused(), expected, "{name}");
     }
 }
@@ -136,11 +141,13 @@ async fn an_old_epoch_is_good_for_thirty_seconds_and_then_refused() {
     clock.0.store(29, Relaxed);
     wire.publish(old.seal(&keepalive(1)).expect("short"));
     assert_eq!(heard(&mut minion).await, keepalive(1));
+
     clock.0.store(30, Relaxed);
     wire.publish(old.seal(&keepalive(2)).expect("short"));
     wire.publish(new.seal(&keepalive(3)).expect("short"));
     assert_eq!(heard(&mut minion).await, keepalive(3));
     assert_eq!(minion.refused(), RefusedFrames { unknown_epoch: 1, ..RefusedFrames::default() });
+
     // The key before does not come back by being offered again.
     minion.rekey(key(1, 1));
     wire.publish(old.seal(&keepalive(4)).expect("short"));
@@ -153,6 +160,7 @@ async fn an_old_epoch_is_good_for_thirty_seconds_and_then_refused() {
 async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher() {
     let transport = MemoryNetwork::new().host("127.0.0.1");
     let (wire, mut minion) = listening(&transport, Arc::new(SystemClock::new())).await;
+
     let job = Job {
         cluster: ClusterId::from_bytes([5; 16]),
         generation: 1,
@@ -173,13 +181,17 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
         revisions: None,
         unmatched: Vec::new(),
     };
+
     let genuine = Signed::new(&job, &identity(2));
     let packed = serde_json::to_string(&genuine).expect("json");
+
     // The bytes of "true" in the signed body become those of "kill".
     let bent = packed.replace("116,114,117,101", "107,105,108,108");
     assert_ne!(bent, packed);
+
     let bent: Signed<Job> = serde_json::from_str(&bent).expect("json");
     assert_eq!(bent.peek().expect("it decodes").arguments, [Value::String("kill".into())]);
+
     // A master that publishes what another one accepted cannot change it, nor can it sign in the
     // other's name.
     let mut publisher = FrameSealer::new(key(1, 1), identity(2));
@@ -190,11 +202,13 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
                 .expect("short"),
         );
     }
+
     let mut verified = Vec::new();
     for _ in 0..3 {
         let Broadcast::Job(offer) = heard(&mut minion).await else { panic!("a job was published") };
         verified.push(offer.job.verify(&identity(2).public_key()).is_ok());
     }
+
     assert_eq!(verified, [false, false, true]);
 }
 
@@ -206,6 +220,7 @@ fn master_credentials(ca: u8, cluster: u8, generation: u64) -> MasterCredentials
         public_key: identity(2).public_key(),
         generation,
     };
+
     let certificate = Signed::new(&certificate, &identity(ca));
     MasterCredentials { certificate, ca: identity(ca).public_key(), identity: identity(2) }
 }
@@ -231,6 +246,7 @@ fn tapped(minion: Link, master: Link, meddle: Tampering) {
     let mut from_minion = minion.receiver;
     let mut to_minion = minion.sender;
     let mut from_master = master.receiver;
+
     let mut to_master = master.sender;
     tokio::spawn(async move {
         let mut passed = 0;
@@ -244,6 +260,7 @@ fn tapped(minion: Link, master: Link, meddle: Tampering) {
             if passed > 2 {
                 meddle(&mut held);
             }
+
             for message in held.drain(..) {
                 if to_master.send(message).await.is_err() {
                     return;
@@ -251,6 +268,7 @@ fn tapped(minion: Link, master: Link, meddle: Tampering) {
             }
         }
     });
+
     tokio::spawn(async move {
         while let Ok(message) = from_master.recv().await {
             if to_minion.send(message).await.is_err() {
@@ -277,6 +295,7 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
             2,
         ),
     ];
+
     for (case, meddle, passes) in cases {
         let transport = MemoryNetwork::new().host("127.0.0.1");
         let mut near = transport.listen(&anywhere()).await.expect("listen");
@@ -284,6 +303,7 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
         let (minion, tap_near) = connected(&transport, &mut *near).await;
         let (tap_far, master) = connected(&transport, &mut *far).await;
         tapped(tap_near, tap_far, meddle);
+
         let minion_side = minion_credentials("web-1", 3);
         let master_side = master_credentials(1, 5, 3);
         let (session, served) = soon(case, async {
@@ -295,6 +315,7 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
         .await;
         let mut session = session.expect(case);
         let mut served = served.expect(case);
+
         for sequence in 0..3 {
             session
                 .sender
@@ -302,19 +323,23 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
                 .await
                 .expect(case);
         }
+
         for sequence in 0..passes {
             let message = soon(case, served.receiver.recv()).await.expect(case);
             assert_eq!(message, ToMaster::Ping { sequence, round_trip_us: None }, "{case}");
         }
+
         if passes < 3 {
             let error = soon(case, served.receiver.recv()).await.expect_err(case);
             assert!(matches!(error, SessionError::Cipher { .. }), "{case}: {error}");
             refusals.note(&error);
         }
+
         // The other direction is the minion's, and was not touched.
         served.sender.send(&ToMinion::Pong { sequence: 7, quorum: true }).await.expect(case);
         assert!(soon(case, session.receiver.recv()).await.is_ok(), "{case}");
     }
+
     assert_eq!(refusals.snapshot(), [("message_tampered", 3)]);
 }
 
@@ -345,6 +370,7 @@ async fn masters_that_are_none_are_refused_by_their_reason() {
         refusals.note(&session.err().expect(case));
         assert!(served.is_err(), "{case}: it learnt the minion's name");
     }
+
     let each = ["forged", "not_certified", "old_generation", "wrong_ca", "wrong_cluster"]
         .map(|reason| (reason, 1));
     assert_eq!(refusals.snapshot(), each);
@@ -363,6 +389,7 @@ async fn a_session_under_anothers_name_shows_the_key_that_it_proved() {
     );
     let _session = session.expect("a stranger may speak");
     let served = served.expect("and is heard");
+
     // The claim is web-1, the key is mallory's: the truth knows web-1 by another key, and no
     // message repeats the name.
     assert_eq!((served.minion.as_str(), served.public_key), ("web-1", identity(66).public_key()));

@@ -49,6 +49,7 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
         stall_timeout: Duration::from_secs(2),
         ..quick()
     };
+
     let mut master = Master::start(limits).await;
     let [session, _] = master.ports();
     let (mut neighbour, served) = connected(&master.transport, &mut *master.listener).await;
@@ -69,6 +70,7 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
     let (mut flood, served) = connected(&master.transport, &mut *master.listener).await;
     serving.spawn(echo(served));
     flooding.spawn(async move { while flood.sender.send(vec![7; 1000].into()).await.is_ok() {} });
+
     // One that opens a thousand connections, and one that sends rubbish.
     let to = session.clone();
     flooding.spawn(async move {
@@ -78,6 +80,7 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
         }
         std::future::pending::<()>().await;
     });
+
     let to = session.clone();
     flooding.spawn(async move {
         loop {
@@ -87,6 +90,7 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     });
+
     let counters = master.counters.clone();
     until("violations began", || {
         count(&counters.refused_rate) > 0 && count(&counters.bad_greeting) > 20
@@ -94,6 +98,7 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
     .await;
     is_answered(&mut neighbour).await;
     until("the deaf one is cut", || count(&counters.evicted) > 0).await;
+
     let violations = master.transport.violations().top();
     for (last, reasons) in [
         (71, vec!["evicted"]),
@@ -119,6 +124,7 @@ async fn thousands_at_once_each_hear_a_word() {
         ..quick()
     })
     .await;
+
     let [session, _] = master.ports();
     let transport = master.transport.clone();
     let mut fleet = JoinSet::new();
@@ -131,6 +137,7 @@ async fn thousands_at_once_each_hear_a_word() {
             link.receiver.recv().await
         });
     }
+
     let turning_away = async {
         let mut serving = JoinSet::new();
         for _ in 0..FLEET {
@@ -142,6 +149,7 @@ async fn thousands_at_once_each_hear_a_word() {
         }
         serving.join_all().await;
     };
+
     let heard = async {
         let mut heard = 0;
         while let Some(answer) = fleet.join_next().await {
@@ -149,6 +157,7 @@ async fn thousands_at_once_each_hear_a_word() {
         }
         heard
     };
+
     let ((), heard) = soon("all of them", async { tokio::join!(turning_away, heard) }).await;
     assert_eq!(heard, FLEET);
 }

@@ -26,18 +26,21 @@ async fn offenders_are_named_with_address_port_and_reason() {
             attack(address, &[greeting(), announce(1 << 40)].concat()).await;
         }
     }
+
     let mut far = connect_from(77, &session).await;
     far.write_all(&[0; 64]).await.expect("write");
     until("all are counted", || {
         count(&master.counters.bad_greeting) == 1 && count(&master.counters.oversized) == 4
     })
     .await;
+
     let violation = |last, port, reason, count| Violation {
         address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, last)),
         port,
         reason,
         count,
     };
+
     let violations = master.transport.violations();
     let top = violations.top();
     assert_eq!(top[0], violation(1, session.port(), "oversized", 3));
@@ -56,6 +59,7 @@ async fn one_address_does_not_take_what_others_need() {
         arrivals_per_address_per_second: 1,
         ..quick()
     };
+
     let mut master = Master::start(limits).await;
     for address in master.ports() {
         let mut flood = Vec::new();
@@ -63,6 +67,7 @@ async fn one_address_does_not_take_what_others_need() {
             flood.push(connect_from(66, &address).await);
         }
     }
+
     let counters = master.counters.clone();
     until("what is too many is refused", || {
         count(&counters.refused_address) > 0 && count(&counters.refused_rate) > 0
@@ -89,7 +94,9 @@ async fn a_flood_that_proves_nothing_gives_way() {
             flood.push(connect_from(66, address).await);
         }
     }
+
     until("the flood is inside", || count(&master.counters.accepted) >= 60).await;
+
     // Well before the handshakes of the flood time out.
     master.still_serves().await;
     let capability = Capability([9; 16]);
@@ -103,6 +110,7 @@ async fn a_flood_that_proves_nothing_gives_way() {
 async fn impostor(speech: Vec<Vec<u8>>, pause: Duration) -> Address {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let address = Address::new("127.0.0.1", listener.local_addr().expect("address").port());
+
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let speech = speech.clone();
@@ -113,11 +121,13 @@ async fn impostor(speech: Vec<Vec<u8>>, pause: Duration) -> Address {
                     }
                     tokio::time::sleep(pause).await;
                 }
+
                 let mut heard = [0; 4096];
                 while let Ok(1..) = stream.read(&mut heard).await {}
             });
         }
     });
+
     address
 }
 
@@ -127,6 +137,7 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
     let publisher = [greeting(), ready(&[("Socket-Type", b"PUB")])].concat();
     let named = [greeting(), ready(&[("Socket-Type", b"ROUTER"), ("Identity", b"x")])].concat();
     let huge = |hello: &[u8]| [hello, &announce(1 << 40)].concat();
+
     let long_ready = [greeting(), vec![6], (1_u64 << 35).to_be_bytes().to_vec()].concat();
     let slow: Vec<_> = greeting().iter().map(|byte| vec![*byte]).collect();
     let endless = vec![vec![0xff; 65_536]; 200];
@@ -144,6 +155,7 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
             "bad_frame",
         ),
     ];
+
     let hasty = zmq(ConnectionLimits { handshake_timeout: Duration::from_millis(400), ..quick() });
     let transport = zmq(quick());
     for (what, speech, reason) in cases {
@@ -152,6 +164,7 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         let dialled = soon(what, transport.dial(&address)).await;
         let subscribed = soon(what, transport.subscribe(&address, Capability([1; 16]))).await;
         assert!(dialled.is_err() && subscribed.is_err(), "{what}");
+
         let noted = transport
             .violations()
             .top()
@@ -160,6 +173,7 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         let noted = noted.map(|violation| (violation.reason, violation.count));
         assert_eq!(noted, Some((reason, 2)), "{what}");
     }
+
     // After the handshake: the dialling side learns that it is over, and nothing grows.
     for (what, after) in [
         ("a frame of a terabyte", huge(&router)),
@@ -176,11 +190,13 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
                 assert!(matches!(error, TransportError::Closed { .. }), "{what}: {error}")
             }
         }
+
         until(what, || {
             transport.violations().top().iter().any(|violation| violation.port == address.port())
         })
         .await;
     }
+
     for (what, after) in [
         ("a frame of a terabyte", huge(&publisher)),
         ("no welcome", [&publisher[..], b"\x00\x01x"].concat()),

@@ -91,6 +91,7 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
             ("web-1", identity(3).public_key())
         );
         assert_eq!(minion.certificate.master, MasterId(1));
+
         let mut to_master = minion.sender;
         let mut from_master = minion.receiver;
         let mut to_minion = served.sender;
@@ -111,15 +112,18 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
                 assert!(from_minion.recv().await.expect(name) == facts(len), "{name}: {len} bytes");
             }
         };
+
         let at_minion = async {
             for sequence in 0..100 {
                 let expect = ToMinion::Pong { sequence, quorum: true };
                 assert_eq!(from_master.recv().await.expect(name), expect, "{name}");
             }
         };
+
         soon(name, async { tokio::join!(up, down, at_master, at_minion) }).await;
         let large = to_master.send(&facts(SESSION_MESSAGE_BYTES_MAX)).await;
         assert!(matches!(large, Err(SessionError::Large { .. })), "{name}: {large:?}");
+
         to_master
             .send(&ToMaster::Ping { sequence: 1, round_trip_us: None })
             .await
@@ -128,10 +132,12 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
             soon(name, from_minion.recv()).await.expect(name),
             ToMaster::Ping { sequence: 1, round_trip_us: None }
         );
+
         let bye = ToMinion::Bye { reason: "drain".into(), retry_after_ms: 5 };
         to_minion.send(&bye).await.expect(name);
         drop((to_minion, from_minion));
         assert_eq!(soon(name, from_master.recv()).await.expect(name), bye);
+
         let end = soon(name, from_master.recv()).await;
         assert!(
             matches!(end, Err(SessionError::Transport(TransportError::Closed { .. }))),
@@ -157,11 +163,13 @@ async fn a_master_that_does_not_prove_itself_gets_no_session_and_no_name() {
             ),
             "{name}: {refused}"
         );
+
         assert!(
             served.is_err(),
             "{name}: the master learnt {:?}",
             served.map(|served| served.minion).ok()
         );
+
         let thief =
             MasterCredentials { identity: identity(66), ..master_credentials(&ca, identity(2)) };
         let (refused, served) = meet(&*transport, &mut *listener, &minion, &thief).await;
@@ -176,6 +184,7 @@ async fn a_master_that_does_not_prove_itself_gets_no_session_and_no_name() {
             ),
             "{name}: {refused}"
         );
+
         assert!(served.is_err(), "{name}");
     }
 }
@@ -244,6 +253,7 @@ async fn broadcasts_are_sealed_rekeyed_and_refused_when_forged() {
         insider.publish(&keepalive(666)).expect(name);
         publisher.publish(&keepalive(2)).expect(name);
         assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(2));
+
         let refused = subscriber.refused();
         assert_eq!((refused.malformed, refused.forged, refused.total()), (1, 1, 2), "{name}");
 
@@ -252,6 +262,7 @@ async fn broadcasts_are_sealed_rekeyed_and_refused_when_forged() {
         publisher.publish(&keepalive(4)).expect(name);
         let early = tokio::time::timeout(Duration::from_millis(200), subscriber.recv()).await;
         assert!(early.is_err(), "{name}: {early:?} opened without its key");
+
         subscriber.rekey(key);
         assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(3));
         assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(4));
@@ -283,6 +294,7 @@ async fn a_minion_that_is_sent_away_with_a_slot_comes_back_with_its_ticket() {
         let Some(SessionError::Slot { slot: given, .. }) = asked.err() else {
             panic!("{name}: no slot")
         };
+
         assert_eq!(given, slot, "{name}");
 
         let (link, served) = connected(&*transport, &mut *listener).await;
@@ -295,6 +307,7 @@ async fn a_minion_that_is_sent_away_with_a_slot_comes_back_with_its_ticket() {
         let (mut session, served) = soon(name, async { tokio::join!(asking, serving) }).await;
         let session = session.as_mut().expect(name);
         assert_eq!(served.minion, minion.minion, "{name}");
+
         session
             .sender
             .send(&ToMaster::Ping { sequence: 1, round_trip_us: None })

@@ -26,14 +26,17 @@ async fn a_subscriber_that_takes_nothing_is_cut_however_little_waits_for_it() {
     let capability = Capability([7; 16]);
     master.fanout.admit(capability);
     let mut stream = hard_of_hearing(&fanout).await;
+
     let hello = [
         greeting(),
         ready(&[("Socket-Type", b"SUB")]),
         b"\x00\x11\x01".to_vec(),
         capability.0.to_vec(),
     ];
+
     stream.write_all(&hello.concat()).await.expect("write");
     until("it is in", || master.fanout.subscribers() == 2).await;
+
     // Far less than its queue may hold, and more than the two sockets between keep.
     let mut published = 0;
     while count(&master.counters.evicted) == 0 && published < 100 {
@@ -42,6 +45,7 @@ async fn a_subscriber_that_takes_nothing_is_cut_however_little_waits_for_it() {
         published += 1;
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+
     until("it is cut", || count(&master.counters.evicted) == 1).await;
     assert_eq!(master.fanout.subscribers(), 1);
     master.still_serves().await;
@@ -57,6 +61,7 @@ async fn a_minion_that_stops_reading_its_session_is_cut_and_what_waits_is_bounde
     stream.write_all(&hello).await.expect("write");
     let mut link = soon("accept", master.listener.accept()).await.expect("accept");
     assert_eq!(soon("hello", link.receiver.recv()).await.expect("recv"), "hi");
+
     let mut sent = 0;
     let ended = soon("it is cut", async {
         loop {
@@ -83,12 +88,14 @@ async fn a_stranger_is_not_believed_a_large_frame_before_it_has_proved_itself() 
     stream.write_all(&[dealer, announce(5000), vec![0; 5000]].concat()).await.expect("write");
     let _link = soon("accept", master.listener.accept()).await.expect("accept");
     fast_forward("it is cut", || count(&master.counters.oversized) == 1).await;
+
     // A peer that has been sent an answer and a second message may send frames of full size.
     let (mut minion, mut served) = connected(&master.transport, &mut *master.listener).await;
     for number in 0..2 {
         served.sender.send(pattern(number, 100)).await.expect("send");
         soon("down", minion.receiver.recv()).await.expect("recv");
     }
+
     minion.sender.send(pattern(5, 65_000)).await.expect("send");
     assert_eq!(soon("up", served.receiver.recv()).await.expect("recv"), pattern(5, 65_000));
     master.still_serves().await;
@@ -104,18 +111,21 @@ async fn a_large_frame_that_comes_before_the_proof_waits_for_it() {
     for number in 0..4 {
         minion.sender.send(pattern(number, 60_000)).await.expect("send");
     }
+
     // Long enough for the frames to arrive at a ZMTP proxy that does not know yet whose they are.
     tokio::time::sleep(Duration::from_millis(100)).await;
     for number in 0..2 {
         served.sender.send(pattern(number, 100)).await.expect("send");
         soon("down", minion.receiver.recv()).await.expect("recv");
     }
+
     for number in 0..4 {
         assert_eq!(
             soon("up", served.receiver.recv()).await.expect("recv"),
             pattern(number, 60_000)
         );
     }
+
     assert_eq!(count(&master.counters.oversized), 0);
     master.still_serves().await;
 }
@@ -130,6 +140,7 @@ async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
         .write_all(&[dealer, b"\x04\x0b\x04PING\x00\x64abcd".to_vec()].concat())
         .await
         .expect("write");
+
     let mut heard = Vec::new();
     let pong = b"\x04\x09\x04PONGabcd";
     soon("pong", async {
@@ -139,6 +150,7 @@ async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
     })
     .await;
     let _link = soon("accept", master.listener.accept()).await.expect("accept");
+
     // The client stops reading the answers here.
     let flood = b"\x04\x0b\x04PING\x00\x64abcd".repeat(1000);
     for _ in 0..200 {
@@ -147,6 +159,7 @@ async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
             break;
         }
     }
+
     master.still_serves().await;
     assert!(count(&master.counters.heartbeats) >= 1);
     drop(stream);
@@ -163,15 +176,18 @@ async fn a_dead_connections_reset_does_not_reach_the_one_after_it() {
         old.write_all(&dealer).await.expect("write");
         let mut stale = soon("accept", master.listener.accept()).await.expect("accept");
         assert_eq!(soon("old", stale.receiver.recv()).await.expect("recv"), "old");
+
         let (mut minion, mut served) = connected(&master.transport, &mut *master.listener).await;
         old.set_zero_linger().expect("linger");
         drop(old);
         let ended = soon("the old one ends", stale.receiver.recv()).await;
         assert!(matches!(ended, Err(TransportError::Closed { .. })), "{ended:?}");
+
         minion.sender.send(Bytes::from_static(b"new")).await.expect("send");
         assert_eq!(soon("up", served.receiver.recv()).await.expect("recv"), "new", "round {round}");
         served.sender.send(Bytes::from_static(b"down")).await.expect("send");
         assert_eq!(soon("down", minion.receiver.recv()).await.expect("recv"), "down");
     }
+
     master.still_serves().await;
 }

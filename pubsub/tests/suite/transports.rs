@@ -21,12 +21,14 @@ async fn messages_arrive_in_order_both_ways_whatever_their_size() {
                 }
             }
         };
+
         let echo_all = async {
             for _ in 0..20 * sizes.len() {
                 let message = master.receiver.recv().await.expect(name);
                 master.sender.send(message).await.expect(name);
             }
         };
+
         let check_all = async {
             for round in 0..20 {
                 for (at, len) in sizes.into_iter().enumerate() {
@@ -38,6 +40,7 @@ async fn messages_arrive_in_order_both_ways_whatever_their_size() {
                 }
             }
         };
+
         soon(name, async { tokio::join!(send_all, echo_all, check_all) }).await;
         let large = minion.sender.send(Bytes::from(vec![0; NOISE_MESSAGE_BYTES_MAX + 1])).await;
         assert!(matches!(large, Err(TransportError::Protocol { .. })), "{name}: {large:?}");
@@ -64,9 +67,11 @@ async fn what_was_sent_before_closing_arrives_and_then_the_end() {
         master.sender.send(Bytes::from_static(b"bye")).await.expect(name);
         drop(master);
         assert_eq!(soon(name, minion.receiver.recv()).await.expect(name), "bye");
+
         let end = ending(&mut *minion.receiver).await;
         assert!(matches!(end, TransportError::Closed { .. }), "{name}: {end}");
         assert!(minion.receiver.recv().await.is_err(), "{name}: the end is final");
+
         let refused = soon(name, async {
             loop {
                 if let Err(error) = minion.sender.send(Bytes::from_static(b"anyone?")).await {
@@ -75,6 +80,7 @@ async fn what_was_sent_before_closing_arrives_and_then_the_end() {
                 tokio::task::yield_now().await;
             }
         });
+
         assert!(matches!(refused.await, TransportError::Closed { .. }), "{name}");
 
         let (mut minion, mut master) = connected(&*transport, &mut *listener).await;
@@ -105,6 +111,7 @@ async fn a_sender_waits_for_a_receiver_that_does_not_take() {
     for (name, transport) in transports() {
         let mut listener = transport.listen(&anywhere()).await.expect(name);
         let (mut minion, mut master) = connected(&*transport, &mut *listener).await;
+
         // Far more than both windows and all of the system's buffers.
         let count = 1000;
         let len = NOISE_MESSAGE_BYTES_MAX;
@@ -115,6 +122,7 @@ async fn a_sender_waits_for_a_receiver_that_does_not_take() {
                 sent += 1;
             }
         });
+
         assert!(stuck.await.is_err(), "{name}: {sent} messages were taken but not read");
         for number in 0..sent {
             assert_eq!(
@@ -131,6 +139,7 @@ async fn two_hundred_sessions_at_once_do_not_mix() {
     for (name, transport) in transports() {
         let mut listener = transport.listen(&anywhere()).await.expect(name);
         let address = listener.address();
+
         let serving = tokio::spawn(async move {
             while let Ok(mut link) = listener.accept().await {
                 tokio::spawn(async move {
@@ -142,6 +151,7 @@ async fn two_hundred_sessions_at_once_do_not_mix() {
                 });
             }
         });
+
         let mut sessions = tokio::task::JoinSet::new();
         for number in 0..200 {
             let transport = transport.clone();
@@ -155,6 +165,7 @@ async fn two_hundred_sessions_at_once_do_not_mix() {
                 }
             });
         }
+
         soon(name, async {
             while let Some(session) = sessions.join_next().await {
                 session.expect(name);
@@ -171,17 +182,21 @@ async fn a_missing_listener_is_noticed_at_once_and_a_used_port_is_named() {
         let listener = transport.listen(&anywhere()).await.expect(name);
         let address = listener.address();
         assert_ne!(address.port(), 0, "{name}");
+
         let used = transport.listen(&address).await.err().expect(name);
         assert!(matches!(used, TransportError::Address { .. }), "{name}: {used}");
         let used = transport.fanout(&address).await.err().expect(name);
         assert!(matches!(used, TransportError::Address { .. }), "{name}: {used}");
+
         drop(listener);
         let refused = transport.dial(&address).await.err().expect(name);
         assert!(matches!(refused, TransportError::Closed { .. }), "{name}: {refused}");
+
         let refused = transport.subscribe(&address, Capability([1; 16])).await.err().expect(name);
         assert!(matches!(refused, TransportError::Closed { .. }), "{name}: {refused}");
         let again = transport.listen(&address).await;
         assert!(again.is_ok(), "{name}: the port is free again: {:?}", again.err());
+
         let foreign = transport.listen(&Address::new("192.0.2.1", 0)).await.err().expect(name);
         assert!(matches!(foreign, TransportError::Address { .. }), "{name}: {foreign}");
     }
@@ -193,6 +208,7 @@ async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
         let fanout = transport.fanout(&anywhere()).await.expect(name);
         let address = fanout.address();
         fanout.publish(Bytes::from_static(b"before anyone listens"));
+
         let mut subscribers = Vec::new();
         for number in 0..30 {
             let capability = Capability([number; 16]);
@@ -202,29 +218,35 @@ async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
             // Published while others subscribe: every admitted subscriber gets it.
             fanout.publish(pattern(usize::from(number), 50));
         }
+
         assert_eq!(fanout.subscribers(), 30, "{name}");
         let sizes = [1, 300, 70_000, FANOUT_FRAME_BYTES_MAX, 5];
         for (at, len) in sizes.into_iter().enumerate() {
             fanout.publish(pattern(at, len));
         }
+
         for (number, subscriber) in subscribers.iter_mut().enumerate() {
             let mut frame = soon(name, subscriber.recv()).await.expect(name);
+
             // What was published just before it came may still have been on its way out.
             for before in 0..number {
                 if frame == pattern(before, 50) {
                     frame = soon(name, subscriber.recv()).await.expect(name);
                 }
             }
+
             assert_eq!(frame, pattern(number, 50), "{name}: subscriber {number}");
             for later in number + 1..30 {
                 let frame = soon(name, subscriber.recv()).await.expect(name);
                 assert_eq!(frame, pattern(later, 50), "{name}: subscriber {number}");
             }
+
             for (at, len) in sizes.into_iter().enumerate() {
                 let frame = soon(name, subscriber.recv()).await.expect(name);
                 assert!(frame == pattern(at, len), "{name}: subscriber {number}, {len} bytes");
             }
         }
+
         drop(subscribers);
         until(name, || fanout.subscribers() == 0).await;
         let capability = Capability([77; 16]);
@@ -232,6 +254,7 @@ async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
         let mut last = soon(name, transport.subscribe(&address, capability)).await.expect(name);
         drop(fanout);
         assert!(matches!(ending(&mut *last).await, TransportError::Closed { .. }), "{name}");
+
         let again = transport.fanout(&address).await;
         assert!(again.is_ok(), "{name}: the port is free again: {:?}", again.err());
     }
@@ -246,16 +269,19 @@ async fn a_capability_opens_once_and_until_it_is_revoked() {
         let other = Capability([2; 16]);
         let stranger = soon(name, transport.subscribe(&address, invited)).await.err().expect(name);
         assert!(matches!(stranger, TransportError::Closed { .. }), "{name}: {stranger}");
+
         fanout.admit(invited);
         fanout.admit(other);
         let mut first = soon(name, transport.subscribe(&address, invited)).await.expect(name);
         let mut second = soon(name, transport.subscribe(&address, other)).await.expect(name);
         let twice = soon(name, transport.subscribe(&address, invited)).await.err().expect(name);
         assert!(matches!(twice, TransportError::Closed { .. }), "{name}: {twice}");
+
         fanout.revoke(invited);
         assert!(matches!(ending(&mut *first).await, TransportError::Closed { .. }), "{name}");
         fanout.publish(Bytes::from_static(b"for the other"));
         assert_eq!(soon(name, second.recv()).await.expect(name), "for the other");
+
         until(name, || fanout.subscribers() == 1).await;
         let unused = Capability([3; 16]);
         fanout.admit(unused);
@@ -277,6 +303,7 @@ async fn a_subscriber_that_does_not_drain_is_cut_and_the_others_go_on() {
         fanout.admit(slow);
         fanout.admit(quick);
         let mut slow = soon(name, transport.subscribe(&address, slow)).await.expect(name);
+
         let mut quick = soon(name, transport.subscribe(&address, quick)).await.expect(name);
         let len = FANOUT_FRAME_BYTES_MAX / 2;
         let mut published = 0;
@@ -289,6 +316,7 @@ async fn a_subscriber_that_does_not_drain_is_cut_and_the_others_go_on() {
             );
             published += 1;
         }
+
         let end = ending(&mut *slow).await;
         assert!(matches!(end, TransportError::Closed { .. }), "{name}: {end}");
         fanout.publish(Bytes::from_static(b"go on"));
@@ -313,12 +341,14 @@ async fn a_burst_reaches_many_subscribers_without_a_hole() {
                 }
             });
         }
+
         for at in 0..2000 {
             fanout.publish(pattern(at, 200));
             if at % 100 == 0 {
                 tokio::task::yield_now().await;
             }
         }
+
         soon(name, async {
             while let Some(reader) = readers.join_next().await {
                 reader.expect(name);
@@ -335,26 +365,31 @@ async fn a_partition_stalls_and_heals_and_a_dial_into_it_times_out() {
     let master = network.host("m1");
     let mut listener = master.listen(&Address::new("0.0.0.0", 4506)).await.expect("listen");
     assert_eq!(listener.address(), Address::new("m1", 4506));
+
     let (mut up, mut down) = connected(&minion, &mut *listener).await;
     network.partition("minion", "m1");
     up.sender.send(Bytes::from_static(b"held up")).await.expect("sent");
     let stalled = tokio::time::timeout(Duration::from_secs(60), down.receiver.recv()).await;
     assert!(stalled.is_err(), "a partition lets nothing through");
+
     let dialled = minion.dial(&listener.address()).await.err().expect("partitioned");
     assert!(
         matches!(dialled, TransportError::TimedOut { after_ms: HANDSHAKE_TIMEOUT_MS, .. }),
         "{dialled}"
     );
+
     network.heal("m1", "minion");
     assert_eq!(soon("healed", down.receiver.recv()).await.expect("arrived"), "held up");
     network.partition_one_way("m1", "minion");
     up.sender.send(Bytes::from_static(b"one way")).await.expect("sent");
     assert_eq!(soon("open way", down.receiver.recv()).await.expect("arrived"), "one way");
+
     network.heal_all();
     network.freeze("m1");
     drop(down);
     let silent = tokio::time::timeout(Duration::from_secs(60), up.receiver.recv()).await;
     assert!(silent.is_err(), "a frozen host does not even close its links");
+
     network.thaw("m1");
     assert!(matches!(ending(&mut *up.receiver).await, TransportError::Closed { .. }));
     let (mut up, mut down) = connected(&minion, &mut *listener).await;

@@ -93,11 +93,13 @@ mod tests {
             !first.is_unaware_of(&first) && !first.ran_beside(&first),
             "its own standby session"
         );
+
         second.note_other(1);
         assert!(
             !first.ran_beside(&second) && !second.ran_beside(&first),
             "a restart: the first one never hears of it"
         );
+
         first.note_other(2);
         assert!(first.ran_beside(&second) && second.ran_beside(&first));
     }

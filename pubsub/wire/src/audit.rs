@@ -96,6 +96,7 @@ impl AuditEntry {
         for number in [self.number, self.revision.0, self.time.unix_micros(), self.via.0] {
             hasher.update(&number.to_be_bytes());
         }
+
         let token = self.token.map(|token| token.to_string()).unwrap_or_default();
         for words in
             [&self.actor, self.role.as_str(), &token, &self.action, &self.target, &self.outcome]
@@ -103,6 +104,7 @@ impl AuditEntry {
             hasher.update(&(words.len() as u64).to_be_bytes());
             hasher.update(words.as_bytes());
         }
+
         hasher.update(&self.previous.0);
         Link(*hasher.finalize().as_bytes())
     }
@@ -176,6 +178,7 @@ impl Chain {
                 return Err(ChainError::Broken { number: entry.number });
             }
         }
+
         self.last = Some((entry.number, entry.hash()));
         Ok(())
     }
@@ -223,9 +226,11 @@ mod tests {
                 via: MasterId(1),
                 previous,
             };
+
             previous = entry.hash();
             entries.push(entry);
         }
+
         (entries, AuditHead { first: 1, last: length, hash: previous })
     }
 
@@ -240,11 +245,13 @@ mod tests {
         let (entries, head) = chain(5);
         assert_eq!(verify(&entries, &head), Ok(()));
         assert_eq!(verify(&entries[2..], &head), Ok(()), "the oldest have ended");
+
         let json = serde_json::to_string(&entries).expect("JSON");
         assert_eq!(verify(&serde_json::from_str::<Vec<_>>(&json).expect("JSON"), &head), Ok(()));
         let mut changed = entries.clone();
         changed[1].target = "db-1".into();
         assert_eq!(verify(&changed, &head), Err(ChainError::Broken { number: 3 }));
+
         let mut moved = entries.clone();
         (moved[1].actor, moved[1].action) = ("annk".into(), "ey.accept".into());
         assert_eq!(
@@ -252,10 +259,12 @@ mod tests {
             Err(ChainError::Broken { number: 3 }),
             "where a field ends counts"
         );
+
         let mut short = entries.clone();
         short.remove(2);
         assert_eq!(verify(&short, &head), Err(ChainError::Gap { after: 2, found: 4 }));
         assert_eq!(verify(&entries[..4], &head), Err(ChainError::Head { found: 4, last: 5 }));
+
         let mut last = entries;
         last[4].outcome = "denied".into();
         assert_eq!(verify(&last, &head), Err(ChainError::Head { found: 5, last: 5 }));

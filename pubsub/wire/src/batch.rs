@@ -87,6 +87,7 @@ impl FromStr for BatchSize {
                 if !digits(whole) || !digits(part) || part.len() > 2 {
                     return Err(wrong());
                 }
+
                 let hundredths: u32 = format!("{part:0<2}").parse().map_err(|_| wrong())?;
                 let whole: u32 = whole.parse().map_err(|_| wrong())?;
                 Self::Share(
@@ -97,6 +98,7 @@ impl FromStr for BatchSize {
                 )
             }
         };
+
         if size.is_valid() { Ok(size) } else { Err(wrong()) }
     }
 }
@@ -231,6 +233,7 @@ mod tests {
             let json = serde_json::to_value(size).expect("JSON");
             assert_eq!(serde_json::from_value::<BatchSize>(json).expect("the same"), size);
         }
+
         for text in [
             "",
             "0",

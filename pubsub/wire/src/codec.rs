@@ -90,6 +90,7 @@ pub fn decode<T: Encoded>(bytes: &[u8]) -> Result<T, CodecError> {
     if *kind != T::KIND {
         return Err(CodecError::Kind { found: *kind, expected: T::KIND });
     }
+
     let mut reader = rmp_serde::Deserializer::from_read_ref(body);
     reader.set_max_depth(128);
     let value = T::deserialize(&mut reader)

@@ -91,6 +91,7 @@ impl FreshnessProof {
             hash = if place & 1 == 0 { node(&hash, sibling) } else { node(sibling, &hash) };
             place >>= 1;
         }
+
         if hash != newest.nonces || place != 0 || !self.beside.len().is_multiple_of(HASH_BYTES) {
             return Err(FreshnessError::Nonce);
         }
@@ -156,6 +157,7 @@ mod tests {
                 nonces: tree.root(),
                 age_seconds_max: 600,
             };
+
             let signed = Signed::new(&newest, &ca);
             for (place, nonce) in nonces.iter().enumerate() {
                 let leaf = u32::try_from(place).expect("few");
@@ -163,6 +165,7 @@ mod tests {
                     FreshnessProof { newest: signed.clone(), leaf, beside: tree.beside(place) };
                 assert_eq!(proof.verify(&ca.public_key(), nonce), Ok(newest.clone()));
                 assert_eq!(proof.verify(&ca.public_key(), &[99; 32]), Err(FreshnessError::Nonce));
+
                 let elsewhere = FreshnessProof { leaf: leaf ^ 1, ..proof.clone() };
                 assert_eq!(elsewhere.verify(&ca.public_key(), nonce), Err(FreshnessError::Nonce));
                 let other = Identity::from_seed([2; 32]).public_key();
@@ -181,6 +184,7 @@ mod tests {
             nonces: tree.root(),
             age_seconds_max: 600,
         };
+
         let inner = tree.levels[1][0];
         let beside = tree.levels[1][1].to_vec();
         let proof = FreshnessProof { newest: Signed::new(&newest, &ca), leaf: 0, beside };

@@ -72,6 +72,7 @@ impl Invocation {
             Some(parameter) if !parameter.takes_text => value::from_word(word),
             Some(_) | None => Ok(word.into()),
         };
+
         let mut call = Self { function: function.into(), ..Self::default() };
         for (word, named) in words.iter().zip(keywords_among(words, parameters)) {
             match named {
@@ -83,6 +84,7 @@ impl Invocation {
                     .push(read(catalog::by_position(parameters, call.arguments.len()), word)?),
             }
         }
+
         Ok(call)
     }
 
@@ -129,6 +131,7 @@ impl Invocation {
                 Value::Object(_) => false,
             }
         }
+
         catalog::sets_grain(&self.function)
             && !self.arguments.iter().chain(self.keywords.values()).all(is_plain)
     }
@@ -177,6 +180,7 @@ impl Invocation {
                 Some(_) | None => passed_on.push(word.clone()),
             }
         }
+
         let function = call.sent_to_mine().unwrap_or_default().function;
         let inner = Self::split(
             &function,
@@ -199,6 +203,7 @@ fn keywords_among<'a>(
     let named =
         |word: &'a String| keyword(word).filter(|(name, _)| !takes_rest || form(name).is_some());
     let mut named: Vec<_> = words.iter().map(named).collect();
+
     // These would give no required parameter its value. Words with unknown names are the likelier
     // ones to be mere text.
     let forms =
@@ -207,6 +212,7 @@ fn keywords_among<'a>(
     spare.sort_by_key(|(form, _)| form.is_some());
     let required = parameters.iter().filter(|parameter| parameter.form == Form::Required).count();
     let lacking = required.saturating_sub(words.len() - spare.len());
+
     // A command would do harm, or nothing without a word: `name='echo reboot'` reboots, and
     // `runas=www` succeeds.
     let is_command = parameters.first().is_some_and(|first| first.name == "cmd");
@@ -214,6 +220,7 @@ fn keywords_among<'a>(
     for (_, at) in spare.iter().take(lacking) {
         named[*at] = None;
     }
+
     named
 }
 
@@ -284,6 +291,7 @@ mod tests {
             "allow_tgt=*",
             "timeout=5",
         ]);
+
         assert_eq!(
             sent.expect("arguments").nested(),
             [call(&["cmd.run", "j=1; id", "timeout=5"]).expect("arguments")]

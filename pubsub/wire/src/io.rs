@@ -109,6 +109,7 @@ impl Address {
             if host.parse::<std::net::Ipv6Addr>().is_err() {
                 return Err(refuse("the brackets hold no IPv6 address"));
             }
+
             match rest.strip_prefix(':') {
                 Some(port) => (host, Some(port)),
                 None if rest.is_empty() => (host, None),
@@ -122,17 +123,20 @@ impl Address {
                 None => (text, None),
             }
         };
+
         let named =
             |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b':');
         if host.is_empty() || host.len() > 253 || !host.bytes().all(named) {
             return Err(refuse("the host is no name and no IP address"));
         }
+
         let port = match port {
             Some(digits) => {
                 digits.parse().map_err(|_| refuse("the port is not a number from 0 to 65535"))?
             }
             None => port_default.ok_or_else(|| refuse("the port is missing"))?,
         };
+
         Ok(Self { host: host.into(), port })
     }
 
@@ -345,6 +349,7 @@ mod tests {
         ] {
             assert_eq!(Address::parse(text, Some(7)), Ok(Address::new(host, port)), "{text}");
         }
+
         for (text, says) in [
             ("[::1:2", "the bracket is not closed"),
             ("[m1]:2", "the brackets hold no IPv6 address"),

@@ -183,10 +183,12 @@ impl ReturnPart {
     /// Cuts `outcome` into parts.
     pub fn split(jid: JobId, outcome: &Outcome) -> Result<Vec<Self>, ReturnTooLarge> {
         use crate::limits::{RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX};
+
         let bytes = crate::encode(outcome);
         if bytes.len() > RETURN_BYTES_MAX {
             return Err(ReturnTooLarge { len: bytes.len(), max: RETURN_BYTES_MAX });
         }
+
         let digest = *blake3::hash(&bytes).as_bytes();
         let chunks: Vec<&[u8]> = bytes.chunks(RETURN_PART_BYTES_MAX).collect();
         let parts = cast::saturating::<u16>(chunks.len());

@@ -264,6 +264,7 @@ mod tests {
             public_key,
             generation: 1,
         };
+
         let at = |port| Address::new("127.0.0.1", port);
         MasterRecord {
             id: MasterId(id),
@@ -302,6 +303,7 @@ mod tests {
             master_list.masters.push(record(id));
             master_list.retire(MasterId(id));
         }
+
         assert_eq!(
             (master_list.retired.len(), master_list.signer(MasterId(2))),
             (RETIRED_MAX, None),

@@ -51,6 +51,7 @@ fn readers(map: &Map) -> Option<Target> {
         None | Some(Value::Null) => Some(TargetKind::Glob),
         Some(name) => name.as_str().and_then(TargetKind::named),
     };
+
     let expression = match map.get(ALLOW) {
         None | Some(Value::Null) => return None,
         Some(Value::Array(ids)) => {
@@ -58,6 +59,7 @@ fn readers(map: &Map) -> Option<Target> {
         }
         Some(expression) => expression.as_str().unwrap_or_default().to_owned(),
     };
+
     let no_minions = Target { kind: TargetKind::List, expression: String::new() };
     Some(kind.map_or(no_minions, |kind| Target { kind, expression }))
 }
@@ -126,6 +128,7 @@ mod tests {
         let value = json!({ "a": [1] });
         assert_eq!(open(restrict(value.clone(), &readers)), (value.clone(), Some(readers)));
         assert_eq!(open(value.clone()), (value, None));
+
         let held = |more: Value| {
             let mut held = json!({ RESTRICTED: 1, DATA: 7 });
             held.as_object_mut().expect("a map").extend(more.as_object().expect("a map").clone());
@@ -133,6 +136,7 @@ mod tests {
         };
         assert_eq!(held(json!({})), (json!(7), None));
         assert_eq!(held(json!({ ALLOW: "web-*" })).1, Some(Target::glob("web-*")));
+
         for unclear in [json!({ ALLOW: "web-*", ALLOW_KIND: "pillar" }), json!({ ALLOW: 5 })] {
             let readers = held(unclear.clone()).1.expect("readers are limited");
             assert!(

@@ -151,6 +151,7 @@ pub fn deployment_scope(call: &Invocation) -> Option<String> {
         };
         items.iter().filter(|item| !item.is_null()).flat_map(split).collect()
     };
+
     let parts =
         DEPLOYMENT_PARAMETERS.into_iter().zip(0..).map(|(name, position)| names(name, position));
     (call.function == DEPLOY).then(|| serde_json::json!(parts.collect::<Vec<_>>()).to_string())

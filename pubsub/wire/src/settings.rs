@@ -209,13 +209,16 @@ impl Settings {
         let Some(slot) = all.get_mut(name) else {
             return Err(SettingError::Unknown { name: name.into(), known });
         };
+
         *slot = value.clone();
         let mut changed: Self = serde_json::from_value(all).map_err(|error| refuse(&error))?;
+
         // A profile that was chosen is in force; one that is left to measuring stays what it came
         // to so far.
         if name == "profile" {
             changed.timing = changed.profile.fixed().unwrap_or(changed.timing);
         }
+
         Ok(changed)
     }
 }
@@ -232,18 +235,21 @@ mod tests {
         let unknown =
             Settings::default().with("jobttl", &json!(5)).expect_err("no such setting").to_string();
         assert!(unknown.contains("job_ttl_ms"), "{unknown}");
+
         let geo = Settings::default().with("profile", &json!("geo")).expect("fits");
         assert_eq!(
             (geo.profile, geo.timing),
             (ProfileChoice::Geo, Profile::Geo),
             "a chosen profile is in force"
         );
+
         let auto = geo.with("profile", &json!("auto")).expect("fits");
         assert_eq!(
             (auto.profile, auto.timing),
             (ProfileChoice::Auto, Profile::Geo),
             "until something is measured"
         );
+
         let wrong = Settings::default()
             .with("job_ttl_ms", &json!("soon"))
             .expect_err("no number")

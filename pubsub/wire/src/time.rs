@@ -165,6 +165,7 @@ mod tests {
         ] {
             assert_eq!(human_millis(millis), expect);
         }
+
         assert_eq!(human(Duration::from_micros(1_250)), "1.2 ms");
     }
 

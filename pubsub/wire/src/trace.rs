@@ -50,6 +50,7 @@ impl FromStr for TraceParent {
             part.len() == length
                 && part.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
         };
+
         let real = |part: &str, length: usize| {
             digits(part, length) && part.bytes().any(|byte| byte != b'0')
         };
@@ -81,6 +82,7 @@ mod tests {
         let text = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
         let parsed: TraceParent = text.parse().expect("a trace");
         assert_eq!((parsed.as_str(), parsed.trace()), (text, "4bf92f3577b34da6a3ce929d0e0e4736"));
+
         for wrong in [
             "",
             &text[1..],

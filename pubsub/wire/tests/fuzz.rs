@@ -120,6 +120,7 @@ fn master_list() -> MasterList {
         public_key: master().public_key(),
         role: saltern_wire::master::Role::Voter,
     };
+
     MasterList {
         cluster: ClusterId::from_bytes([5; 16]),
         generation: 1,
@@ -204,6 +205,7 @@ fn fuzz_to_master() {
             agent: Default::default(),
         }
     };
+
     keep!("to_master", "attach", frozen("to_master-attach", &ToMaster::Attach(attach(false))));
     keep!(
         "to_master",
@@ -223,6 +225,7 @@ fn fuzz_to_master() {
     );
     let parts = ReturnPart::split(jid(), &outcome()).expect("it is small");
     let stamp = MineStamp { incarnation: 5, counter: 1 };
+
     let value = Some(serde_json::json!(["10.0.0.1"]));
     let report = MineReport { function: "network.ip_addrs".into(), value, stamp };
     let target = Target { kind: TargetKind::Grain, expression: "os:Debian".into() };
@@ -236,6 +239,7 @@ fn fuzz_to_master() {
         let message = ToMaster::Call { sequence: 2, deadline_ms: 1000, call };
         keep!("to_master", name, frozen(&format!("to_master-{name}"), &message));
     }
+
     fuzz!("to_master", decodes::<ToMaster>);
 }
 
@@ -244,6 +248,7 @@ fn fuzz_to_minion() {
     let grant =
         Grant { address: Address::new("m1", 4505), capability: Capability([8; 16]), key: key(1) };
     let stamp = MineStamp { incarnation: 5, counter: 1 };
+
     let minion = MinionId::new("web-1").expect("valid");
     let entry =
         MineEntry { minion, function: "x.y".into(), value: Value::Null, stamp, readers: None };
@@ -269,6 +274,7 @@ fn fuzz_to_minion() {
     ] {
         keep!("to_minion", name, frozen(&format!("to_minion-{name}"), &message));
     }
+
     fuzz!("to_minion", decodes::<ToMinion>);
 }
 
@@ -280,6 +286,7 @@ fn fuzz_fanout_frame() {
         .map(|said| sealer.seal(&said).expect("short"));
     keep!("fanout_frame", "keepalive", genuine[0]);
     keep!("fanout_frame", "job", genuine[1]);
+
     let public_key = master().public_key();
     fuzz!("fanout_frame", |bytes: &[u8]| {
         let opened = FrameOpener::new(public_key, key(1)).open(bytes, NOW);
@@ -300,6 +307,7 @@ fn fuzz_target() {
         TargetKind::Grain,
         TargetKind::Compound,
     ];
+
     for (kind, name, expression) in [
         (0_u8, "glob", "web-[0-9]*.example.?"),
         (1, "regex", "web-(1|2)\\d+[a-z]{1,3}"),
@@ -310,6 +318,7 @@ fn fuzz_target() {
     ] {
         keep!("target", name, [&[kind], expression.as_bytes()].concat());
     }
+
     let ids = ["web-1.example.x", "a", "db-2"].map(|id| MinionId::new(id).expect("valid"));
     let grains = map();
     fuzz!("target", Limits::TARGET, |bytes: &[u8]| {
@@ -372,6 +381,7 @@ fn fuzz_names() {
     ] {
         keep!("names", &format!("kind-{kind}"), [&[kind], text.as_bytes()].concat());
     }
+
     fuzz!("names", |bytes: &[u8]| {
         let Some((kind, text)) = bytes.split_first() else { return false };
         let Ok(text) = std::str::from_utf8(text) else { return false };

@@ -64,6 +64,7 @@ impl<'a> Boundary<'a> {
             real_roots: OnceCell::new(),
             real_targets: OnceCell::new(),
         };
+
         boundary.root = NamedPath::resolve(named, links, &|real| boundary.is_in_target(real))?;
         Ok(boundary)
     }
@@ -181,6 +182,7 @@ impl<'a> NamedPath<'a> {
                 }
             }
         }
+
         Ok(real)
     }
 

@@ -109,6 +109,7 @@ impl Budget {
                 TREE_PATHS_BYTES_MAX >> 20
             ));
         }
+
         Ok(())
     }
 

@@ -157,6 +157,7 @@ impl Directory {
                 write_object(object, out)?;
                 continue;
             }
+
             let (path, stamp) =
                 hashed.objects.blobs.get(id).ok_or(RepositoryError::Missing(*id))?;
             out.write_all(ObjectKind::Blob.header(stamp.size).as_bytes())?;
@@ -164,6 +165,7 @@ impl Directory {
                 Ok(Some(io::copy(&mut file.take(stamp.size), out)?))
             })?;
         }
+
         Ok(out.flush()?)
     }
 
@@ -228,10 +230,12 @@ impl Directory {
                 self.read(boundary, &path, stamp, |file| copy_hashed(info, file, &mut io::sink()))?
             }
         };
+
         let kind = if stamp.mode & 0o100 == 0 { EntryKind::File } else { EntryKind::Executable };
         if stamp.mode != kind.default_mode() {
             objects.modes.0.insert(path.clone(), stamp.mode);
         }
+
         objects.ids.insert(stamp, id);
         objects.blobs.insert(id, (path, stamp));
         Ok(Entry { kind, id })
@@ -264,6 +268,7 @@ impl Directory {
         } else {
             None
         };
+
         match value {
             Some(value) if is_unchanged(&file) => Ok(value),
             _ => Err(RepositoryError::Refused(format!(
@@ -303,9 +308,11 @@ impl Walk<'_> {
             if matches!(name, b"." | b".." | b".git") || self.boundary.ignores(&inner) {
                 continue;
             }
+
             let name = check_name(name).map_err(|error| RepositoryError::from(error).at(path))?;
             nodes.extend(self.node(&inner, directory, name)?.map(|node| (name.to_owned(), node)));
         }
+
         self.open.pop();
 
         nodes.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
@@ -321,6 +328,7 @@ impl Walk<'_> {
     ) -> Result<Option<Node>, RepositoryError> {
         let found = self.find(path, directory, name);
         self.budget.count(path, matches!(found, Ok(Found::Directory(_))))?;
+
         match found {
             Ok(Found::Directory(inner)) => {
                 return Ok(Some(Node::Directory(self.dir(path, &inner)?)));
@@ -337,6 +345,7 @@ impl Walk<'_> {
             }
             Err(error) => return Err(unreadable(self.root, path, &error)),
         }
+
         Ok(None)
     }
 
@@ -373,12 +382,14 @@ fn unreadable(root: &Path, path: &str, error: &io::Error) -> RepositoryError {
         // The boundary has named the link and the remedy.
         return RepositoryError::Refused(error.to_string());
     }
+
     let remedy = if error.kind() == io::ErrorKind::PermissionDenied {
         let user = rustix::process::geteuid().as_raw();
         format!("allow it with `setfacl -R -m u:{user}:rX,d:u:{user}:rX {}`", root.display())
     } else {
         "check the path".to_owned()
     };
+
     RepositoryError::Refused(format!(
         "cannot read {}: {error}; {remedy}",
         root.join(path).display()

@@ -58,9 +58,11 @@ pub fn from_commit(
             )));
         }
     };
+
     for name in split_path(import.mountpoint)?.into_iter().rev() {
         top = walk.draft.dir(&Tree { entries: [(name.to_owned(), top)].into() })?;
     }
+
     let layer = walk.draft.commit(
         top.id,
         &Modes::default(),
@@ -104,9 +106,11 @@ fn dir_of(draft: &mut Draft, files: &[(&str, &[u8])]) -> Result<Entry, Repositor
             tree.entries.insert((*path).to_owned(), Entry { kind: EntryKind::File, id });
         }
     }
+
     for (name, files) in dirs {
         tree.entries.insert(name.to_owned(), dir_of(draft, &files)?);
     }
+
     draft.dir(&tree)
 }
 
@@ -139,6 +143,7 @@ pub fn check(view: &View) -> Result<Checked, RepositoryError> {
         budget.add_bytes(path, info.size)?;
         sizes.insert(entry.id, info.size);
     }
+
     Ok(Checked { listing, sizes })
 }
 
@@ -158,6 +163,7 @@ impl Walk {
         if self.open.iter().any(|open| open == real) {
             return Err(circle(path));
         }
+
         self.open.push(real.to_owned());
         let mut tree = Tree::default();
         for (name, entry) in
@@ -166,6 +172,7 @@ impl Walk {
             let followed = self.entry(&join(path, name), &join(real, name), *entry)?;
             tree.entries.extend(followed.map(|entry| (name.clone(), entry)));
         }
+
         self.open.pop();
         self.draft.dir(&tree)
     }
@@ -180,6 +187,7 @@ impl Walk {
         if entry.kind != EntryKind::Link {
             self.budget.count(path, entry.kind == EntryKind::Directory)?;
         }
+
         match entry.kind {
             EntryKind::File | EntryKind::Executable => Ok(Some(entry)),
             EntryKind::Directory => self.dir(path, real, entry).map(Some),
@@ -239,10 +247,12 @@ impl Walk {
             if links > LINKS_MAX {
                 return Err(circle(path));
             }
+
             let target = self.budget.read(self.view.repository(), entry.id, ObjectKind::Blob)?;
             if target.starts_with(b"/") || target.len() > PATH_BYTES_MAX {
                 return Err(outside());
             }
+
             ahead.extend(String::from_utf8_lossy(&target).rsplit('/').map(String::from));
         }
 

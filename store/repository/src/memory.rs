@@ -46,6 +46,7 @@ impl Content {
             if !reached.insert(id) {
                 continue;
             }
+
             let object = self.get(id)?;
             match object.kind {
                 ObjectKind::Commit => {
@@ -64,6 +65,7 @@ impl Content {
                 ObjectKind::Blob => {}
             }
         }
+
         Ok(reached)
     }
 
@@ -104,6 +106,7 @@ impl Repository for MemoryRepository {
             let id = copy_hashed(info, &mut stream, &mut content)?.ok_or_else(malformed)?;
             objects.push((id, Object { kind: info.kind, content }));
         }
+
         self.content().objects.extend(objects);
         Ok(())
     }
@@ -135,6 +138,7 @@ impl Repository for MemoryRepository {
         {
             return Err(RepositoryError::Missing(commit));
         }
+
         content.held.insert(commit);
         Ok(())
     }

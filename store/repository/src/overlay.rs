@@ -15,6 +15,7 @@ pub fn overlay(
     if let [only] = layers {
         return Ok(*only);
     }
+
     let roots =
         layers.iter().map(|layer| read_root(repository, *layer)).collect::<Result<Vec<_>, _>>()?;
     let layer_modes =
@@ -48,6 +49,7 @@ impl Merge<'_> {
                 by_name.entry(name).or_default().push((layer, entry));
             }
         }
+
         let mut tree = Tree::default();
         for (name, candidates) in by_name {
             let entry = self.choose(&join(path, &name), candidates)?;
@@ -62,6 +64,7 @@ impl Merge<'_> {
         if first.kind == EntryKind::Directory && candidates.len() > 1 {
             return self.dirs(path, candidates);
         }
+
         let modes = &self.layer_modes[layer].0;
         let inside = format!("{path}/");
         let below = modes.range(inside.clone()..).take_while(|(path, _)| path.starts_with(&inside));

@@ -136,6 +136,7 @@ impl View {
                 found.push((path, *entry));
             }
         }
+
         Ok(found)
     }
 

@@ -47,6 +47,7 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<String>, StoreError> {
         let entry = entry.map_err(|error| fail(&error))?;
         names.push(entry.file_name().to_string_lossy().into_owned());
     }
+
     names.sort_unstable();
     Ok(names)
 }
@@ -117,6 +118,7 @@ pub(crate) fn hold(dir: &Path, path: &Path) -> Result<Option<File>, StoreError> 
         }
         Err(error) => return Err(StoreError::file("opening a file", path, &error)),
     };
+
     match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(Some(file)),
         Err(Errno::ACCESS | Errno::AGAIN) => Err(StoreError::Locked { path: dir.to_path_buf() }),
@@ -178,12 +180,14 @@ pub(crate) fn clone_file(from: &Path, to: &Path) -> Result<(), StoreError> {
 pub(crate) fn clone_dir(from: &Path, to: &Path) -> Result<(), StoreError> {
     remove(to)?;
     make_dir(to)?;
+
     for name in list(from)? {
         let source = from.join(&name);
         let copy = to.join(&name);
         clone_file(&source, &copy)?;
         sync(&copy)?;
     }
+
     sync(to)?;
     to.parent().map_or(Ok(()), sync)
 }

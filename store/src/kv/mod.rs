@@ -343,6 +343,7 @@ pub trait Kv: Send + Sync + 'static {
         if limit == 0 {
             return Ok(rows);
         }
+
         self.visit(table, span, direction, &mut |key, value| {
             rows.push((key.to_vec(), value.to_vec()));
             if rows.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

@@ -62,6 +62,7 @@ impl RocksEngine {
         disk::make_dir(dir)?;
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
         refuse_headless(dir)?;
+
         let db =
             DB::open_cf_descriptors(&instance_options(kind), dir, families(kind, &cache, false))
                 .map_err(|error| open_error(dir, &error))?;
@@ -107,12 +108,14 @@ fn instance_options(kind: Kind) -> Options {
     if planted::is(Planted::DefaultWalRecovery) {
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     }
+
     options.set_db_write_buffer_size(WRITE_BUFFER_BYTES);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_max_background_jobs(2);
     options.set_keep_log_file_num(2);
     options.set_log_level(LogLevel::Warn);
     options.set_stats_dump_period_sec(0);
+
     match kind {
         Kind::Log => {
             options.set_manual_wal_flush(true);
@@ -120,6 +123,7 @@ fn instance_options(kind: Kind) -> Options {
         }
         Kind::State => options.set_atomic_flush(true),
     }
+
     options
 }
 
@@ -127,6 +131,7 @@ fn table_options(name: &str, cache: &Cache, verifying: bool) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
     blocks.set_bloom_filter(10.0, false);
+
     // For a verification, outside of the cache: then they are read, and checked, as soon as a table
     // is opened.
     blocks.set_cache_index_and_filter_blocks(!verifying);
@@ -136,6 +141,7 @@ fn table_options(name: &str, cache: &Cache, verifying: bool) -> Options {
     options.set_bottommost_compression_type(DBCompressionType::Zstd);
     options.set_write_buffer_size(WRITE_BUFFER_BYTES / 2);
     options.set_max_write_buffer_number(WRITE_BUFFERS_MAX);
+
     if [Table::Requests, Table::Progress, Table::Returns, Table::Parts]
         .map(Table::name)
         .contains(&name)
@@ -145,10 +151,12 @@ fn table_options(name: &str, cache: &Cache, verifying: bool) -> Options {
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_SHARE);
     }
+
     if verifying {
         // Overwritten rows are stepped over one by one: a jump would leave blocks unread.
         options.set_max_sequential_skip_in_iterations(u64::MAX);
     }
+
     options
 }
 
@@ -158,16 +166,19 @@ fn open_error(dir: &Path, error: &rocksdb::Error) -> StoreError {
     if cause.contains("While lock file") || cause.contains("lock hold by current process") {
         return StoreError::Locked { path: dir.to_path_buf() };
     }
+
     // Tables are only ever added.
     if cause.contains("Column families not opened") {
         let tables = cause.rsplit(": ").next().unwrap_or_default();
         let what = format!("the database in {}", dir.display());
         return Newer::of(what, format!("the tables {tables}"), "none of these").into();
     }
+
     // The directory itself is there: what it does not find is a file that its list of files names.
     if cause.starts_with("Corruption") || cause.contains("No such file or directory") {
         return StoreError::corrupt(format!("the database in {}", dir.display()), cause);
     }
+
     StoreError::engine("opening the database", dir, cause)
 }
 
@@ -232,11 +243,13 @@ impl Kv for RocksKv {
         if let Some(end) = &span.end {
             options.set_iterate_upper_bound(end.clone());
         }
+
         let mut rows = self.db.raw_iterator_cf_opt(self.family(table)?, options);
         match direction {
             Direction::Forward => rows.seek_to_first(),
             Direction::Backward => rows.seek_to_last(),
         }
+
         while let Some((key, value)) = rows.item() {
             if visit(key, value).is_break() {
                 return Ok(());
@@ -246,6 +259,7 @@ impl Kv for RocksKv {
                 Direction::Backward => rows.prev(),
             }
         }
+
         rows.status().map_err(|error| self.fail("reading", &error))
     }
 
@@ -257,17 +271,21 @@ impl Kv for RocksKv {
         let mut options = ReadOptions::default();
         options.set_verify_checksums(true);
         options.fill_cache(false);
+
         // A range that was removed would be jumped over, and its blocks left unread.
         options.set_ignore_range_deletions(true);
         let mut rows = self.db.raw_iterator_cf_opt(self.family(table)?, options);
         rows.seek_to_first();
+
         while let Some((key, value)) = rows.item() {
             if visit(key, value).is_break() {
                 return Ok(());
             }
             rows.next();
         }
+
         rows.status().map_err(|error| self.fail("reading", &error))?;
+
         // What is not a row (filters, properties) is read when a table is opened, and passed over
         // if it is bad: it is only counted. It does no harm here, but it must not travel.
         match self
@@ -300,6 +318,7 @@ impl Kv for RocksKv {
                 }
             }
         }
+
         let mut options = WriteOptions::default();
         options.disable_wal(self.kind == Kind::State);
         self.db.write_opt(writes, &options).map_err(|error| self.fail("writing", &error))
@@ -385,6 +404,7 @@ impl Engine for RocksEngine {
         options.create_if_missing(false);
         options.create_missing_column_families(false);
         options.enable_statistics();
+
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
         let db =
             DB::open_cf_descriptors_read_only(&options, dir, families(kind, &cache, true), false)

@@ -71,6 +71,7 @@ impl Cache {
             // The engine inserts neighbours faster.
             let mut rows: Vec<_> = rows.drain().collect();
             rows.sort_unstable_by(|(first, _), (second, _)| first.cmp(second));
+
             for (key, value) in rows {
                 match value {
                     Some(value) => batch.put(*table, key, value),
@@ -78,11 +79,13 @@ impl Cache {
                 }
             }
         }
+
         batch.ops.extend(later);
         self.bytes = 0;
         if batch.is_empty() {
             return Ok(());
         }
+
         engine.write(batch).inspect_err(|error| self.failure = Some(error.to_string()))
     }
 }
@@ -134,10 +137,12 @@ impl Kv for WriteBack {
                     return cache.drain(&*self.engine, std::iter::once(op).chain(ops));
                 }
             }
+
             if cache.bytes > BYTES_MAX {
                 return cache.drain(&*self.engine, ops);
             }
         }
+
         cache.check()
     }
 

@@ -154,6 +154,7 @@ impl<E: LogEntry> Log<E> {
             None if standing.is_empty() => Mark::create(engine, &path)?,
             None => return Err(mark::missing(&path)),
         };
+
         Ok(Self { writer: Writer::start(kv, dir, tail, (mark, standing), flush, health)? })
     }
 
@@ -166,6 +167,7 @@ impl<E: LogEntry> Log<E> {
         for entry in &entries {
             rows.push((entry.index(), frame::seal(&entry.encode())));
         }
+
         let mut queue = self.writer.lock();
         let mut last = queue.tail.end();
         for (index, _) in &rows {
@@ -176,10 +178,12 @@ impl<E: LogEntry> Log<E> {
             }
             last = Some(*index);
         }
+
         let number = queue.next_number();
         for (entry, (_, row)) in entries.into_iter().zip(&rows) {
             queue.tail.push(entry, row.len(), number);
         }
+
         let dropped = planted::is(Planted::FollowerAcksDroppedAppend) && number.is_multiple_of(16);
         let op = if dropped { Op::Nothing } else { Op::Append(rows) };
         self.writer.queue(queue, op, true, Some(done));
@@ -215,6 +219,7 @@ impl<E: LogEntry> Log<E> {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
+
         let mut taken =
             Taken { entries: Vec::new(), bytes: 0, bytes_max: bytes_max.unwrap_or(usize::MAX) };
         let cuts = self.writer.lock().tail.cuts;
@@ -225,11 +230,13 @@ impl<E: LogEntry> Log<E> {
                 return Ok(taken.entries);
             }
         }
+
         for (entry, len) in cached {
             if taken.add(entry, len).is_break() {
                 break;
             }
         }
+
         Ok(taken.entries)
     }
 
@@ -249,6 +256,7 @@ impl<E: LogEntry> Log<E> {
         if start >= end {
             return (0, 0, Vec::new());
         }
+
         let first = tail.first().unwrap_or(end);
         let split = first.clamp(start, end);
         let skipped = cast::saturating::<usize>(split - first.min(split));
@@ -274,6 +282,7 @@ impl<E: LogEntry> Log<E> {
         let mut next = start;
         let mut wrong = None;
         let mut full = false;
+
         // A purge or a truncation may have overtaken this read: then there is nothing to complain
         // about.
         let is_gone = |index: u64| {
@@ -281,6 +290,7 @@ impl<E: LogEntry> Log<E> {
             queue.tail.cuts != cuts
                 || queue.tail.purged.as_ref().is_some_and(|purged| purged.index >= index)
         };
+
         self.writer.kv().visit(Table::Log, &span, Direction::Forward, &mut |key, row| {
             let read = log_index(key).and_then(|index| {
                 if index != next {
@@ -288,6 +298,7 @@ impl<E: LogEntry> Log<E> {
                 }
                 Ok(Some((decode::<E>(index, row)?, row.len())))
             });
+
             match read {
                 Ok(Some((entry, len))) => {
                     next += 1;
@@ -302,9 +313,11 @@ impl<E: LogEntry> Log<E> {
                 }
             }
         })?;
+
         if wrong.is_none() && next < end && !full && !is_gone(next) {
             wrong = Some(missing(next, end));
         }
+
         wrong.map_or(Ok(()), Err)
     }
 
@@ -395,6 +408,7 @@ fn decode<E: LogEntry>(index: u64, row: &[u8]) -> Result<E, StoreError> {
     if let Some(newer) = E::newer(body) {
         return Err(Newer::format(format!("log entry {index}"), newer.0, newer.1).into());
     }
+
     let entry = E::decode(body).map_err(corrupt)?;
     if entry.index() != index {
         return Err(corrupt(format!("it says that it is entry {}", entry.index())));
@@ -437,6 +451,7 @@ impl<E: LogEntry> Tail<E> {
             let what = || format!("the log's record of {name:?}");
             row.map(|row| frame::open_of(what(), &row).map(<[u8]>::to_vec)).transpose()
         };
+
         let purged = meta(writer::PURGED)?.map(|row| split_purged(&row)).transpose()?;
         let mut tail = Self {
             entries: VecDeque::new(),
@@ -449,6 +464,7 @@ impl<E: LogEntry> Tail<E> {
             committed: meta(writer::COMMITTED)?,
             purged,
         };
+
         let generation = meta(writer::GENERATION)?.map(|row| parse_generation(&row)).transpose()?;
         let mut standing = MarkRow {
             generation: generation.unwrap_or(0),
@@ -457,6 +473,7 @@ impl<E: LogEntry> Tail<E> {
             purged: tail.purged.as_ref().map(|purged| purged.index),
             committed: tail.committed.clone(),
         };
+
         let mut wrong = None;
         kv.visit(Table::Log, &Span::all(), Direction::Forward, &mut |key, row| {
             let read = log_index(key).and_then(|index| Ok((index, decode::<E>(index, row)?)));
@@ -464,6 +481,7 @@ impl<E: LogEntry> Tail<E> {
                 Some(end) if index != end + 1 => Err(missing(end + 1, index)),
                 Some(_) | None => Ok(entry),
             });
+
             match checked {
                 Ok(entry) => {
                     standing.last = Some((entry.index(), frame::checksum_of(row)));
@@ -477,6 +495,7 @@ impl<E: LogEntry> Tail<E> {
                 }
             }
         })?;
+
         wrong.map_or(Ok((tail, standing)), Err)
     }
 
@@ -533,6 +552,7 @@ impl<E: LogEntry> Tail<E> {
         {
             self.bytes -= len;
         }
+
         self.last = self.last.filter(|last| *last > upto);
         self.begin = self.begin.max(upto.saturating_add(1));
         self.sizes.purge(upto, self.last.is_none());

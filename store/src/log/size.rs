@@ -118,6 +118,7 @@ impl<E: LogEntry> Log<E> {
             }
             Span::between(log_key(0), log_key(purged.saturating_add(1)))
         };
+
         self.writer.kv().compact(Table::Log, &span)?;
         Ok(true)
     }
@@ -148,10 +149,12 @@ mod tests {
         assert_eq!(sizes.bytes_after(40), 0);
         assert_eq!(sizes.index_leaving(2 * STEP_BYTES), 32);
         assert_eq!(sizes.index_leaving(10 * STEP_BYTES), 0, "there is no more than that");
+
         sizes.purge(30, false);
         assert_eq!(sizes.bytes(), 3 * STEP_BYTES, "entries 29 to 40");
         sizes.truncate(37);
         assert_eq!((sizes.bytes(), sizes.bytes_after(28)), (2 * STEP_BYTES, 2 * STEP_BYTES));
+
         sizes.purge(99, true);
         assert_eq!((sizes.bytes(), sizes.index_leaving(0)), (0, 0));
     }

@@ -129,6 +129,7 @@ impl<E: LogEntry> Writer<E> {
             sleeping: false,
             broken: false,
         };
+
         let shared = Arc::new(Shared {
             kv,
             dir: dir.into(),
@@ -138,6 +139,7 @@ impl<E: LogEntry> Writer<E> {
             queue: Mutex::new(queue),
             wake: Condvar::new(),
         });
+
         let thread =
             match flush {
                 FlushBy::Caller => None,
@@ -151,11 +153,13 @@ impl<E: LogEntry> Writer<E> {
                                 shared.end(&error);
                             }
                         });
+
                     Some(spawned.map_err(|error| {
                         StoreError::file("starting the log's thread", dir, &error)
                     })?)
                 }
             };
+
         Ok(Arc::new(Self { shared, thread }))
     }
 
@@ -183,11 +187,13 @@ impl<E: LogEntry> Writer<E> {
             drop(queue);
             return done.into_iter().for_each(|done| done(Err(StoreError::Broken.into())));
         }
+
         queue.number += 1;
         let number = queue.number;
         let queued = Queued { op, number, synced, done };
         let is_work = queued.is_work();
         queue.waiting.push(queued);
+
         if self.thread.is_some() {
             // What no caller waits for goes with the next group; a thread that is at work looks
             // again by itself.
@@ -198,8 +204,10 @@ impl<E: LogEntry> Writer<E> {
             }
             return;
         }
+
         let group = std::mem::take(&mut queue.waiting);
         drop(queue);
+
         // A failure reaches the caller through its callback; without one (the committed position)
         // there is nothing to lose.
         let _ = self.shared.write(group).and_then(|()| self.shared.with_mark(Mark::sync));
@@ -211,6 +219,7 @@ impl<E: LogEntry> Drop for Writer<E> {
         let Some(thread) = self.thread.take() else { return };
         self.lock().closing = true;
         self.shared.wake.notify_one();
+
         // The last handle may die inside a callback, on the thread itself, which then ends on its
         // own.
         if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
@@ -227,9 +236,11 @@ impl<E: LogEntry> Shared<E> {
             queue.sleeping = !queue.has_work() && !queue.closing;
             queue.sleeping
         };
+
         loop {
             let mut queue = self.queue.lock();
             self.wake.wait_while_for(&mut queue, is_idle, MARK_SYNC_AFTER);
+
             if is_idle(&mut queue) {
                 drop(queue);
                 self.with_mark(Mark::sync)?;
@@ -242,6 +253,7 @@ impl<E: LogEntry> Shared<E> {
             if group.is_empty() {
                 return self.with_mark(Mark::sync);
             }
+
             self.write(group)?;
         }
     }
@@ -260,6 +272,7 @@ impl<E: LogEntry> Shared<E> {
 
         let mut queue = self.queue.lock();
         self.wake.wait_while_for(&mut queue, |queue| !queue.closing, LAST_WAIT);
+
         if !queue.closing {
             let dir = self.dir.display();
             eprintln!(
@@ -280,6 +293,7 @@ impl<E: LogEntry> Shared<E> {
             ops.push(queued.op);
             callbacks.extend(queued.done);
         }
+
         let unmarked = match self.put_down(ops, synced) {
             Ok(unmarked) => unmarked,
             Err(error) => {
@@ -290,11 +304,13 @@ impl<E: LogEntry> Shared<E> {
                 return Err(error);
             }
         };
+
         {
             let mut queue = self.queue.lock();
             queue.syncs += u64::from(synced);
             queue.tail.evict(number);
         }
+
         callbacks.into_iter().for_each(|done| done(Ok(())));
         let Some(row) = unmarked else { return Ok(()) };
         self.with_mark(|mark| {
@@ -330,17 +346,20 @@ impl<E: LogEntry> Shared<E> {
         if early.is_some() {
             self.kv.sync()?;
         }
+
         let mut end = End::Known;
         let mut batch = Batch::default();
         for op in ops {
             end.follow(&mut standing, &op);
             add(&mut batch, op);
         }
+
         if synced {
             standing.generation += 1;
             let generation = frame::seal(&standing.generation.to_be_bytes());
             batch.put(Table::LogMeta, meta_key(GENERATION), generation);
         }
+
         fault_point!("log.append.before", cause => {
             return Err(StoreError::Engine { doing: "writing", path: self.dir.clone(), cause });
         });
@@ -353,6 +372,7 @@ impl<E: LogEntry> Shared<E> {
         if early.is_some() {
             return Ok(early);
         }
+
         if synced {
             fault_point!("log.sync.before", cause => {
                 return Err(StoreError::Engine { doing: "syncing", path: self.dir.clone(), cause });
@@ -360,6 +380,7 @@ impl<E: LogEntry> Shared<E> {
             self.kv.sync()?;
             fault_point!("log.sync.after");
         }
+
         Ok(synced.then(|| standing.clone()))
     }
 }

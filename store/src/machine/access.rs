@@ -54,6 +54,7 @@ pub(super) fn apply(
                 created_by,
                 expires,
             };
+
             access::put(&mut tx.over, *id, &row);
             timeline::put(&mut tx.over, Due::Access, expires, &id.0);
             tx.index.access.insert(*id, row);
@@ -67,6 +68,7 @@ pub(super) fn apply(
                 ))
                 .into());
             }
+
             forget(tx, *id);
             let by = actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
             let opened = tx
@@ -105,6 +107,7 @@ fn create(
             "a token for {ttl_ms} ms: it needs {TTL_MS_MIN} to {TTL_MS_MAX} (366 days)"
         )));
     }
+
     if let Some((held, _)) =
         tx.index.access.iter().find(|(held, row)| **held == id || row.name == name)
     {
@@ -113,11 +116,13 @@ fn create(
              or revoke that one first"
         )));
     }
+
     if tx.index.access.len() >= TOKENS_MAX {
         return Err(CommandError::Limit(format!(
             "there are {TOKENS_MAX} tokens: revoke some that are unused"
         )));
     }
+
     Ok(tx.time.plus(Duration::from_millis(ttl_ms)))
 }
 
@@ -153,6 +158,7 @@ pub(crate) fn permit(
         Ok(granted) => granted,
         Err(refused) => return Ok(Err(refused)),
     };
+
     let may_run = |job: &Job, ordinals: &RoaringBitmap| {
         let names = || {
             ordinals
@@ -160,11 +166,13 @@ pub(crate) fn permit(
                 .map(|ordinal| index.names.get(&Ordinal(ordinal)))
                 .chain(job.unmatched.iter().map(Some))
         };
+
         [job.invocation()]
             .iter()
             .chain(&job.nested)
             .try_for_each(|call| granted.may_run(&actor.name, call, names()))
     };
+
     let admin = || granted.require(&actor.name, Role::Admin);
     let verdict = match command {
         Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => match job
@@ -202,6 +210,7 @@ pub(crate) fn permit(
         // role.
         Command::Audit(_) => Ok(()),
     };
+
     Ok(verdict.map_err(|denied: Denied| CommandError::Denied(denied.to_string())))
 }
 
@@ -210,12 +219,14 @@ fn granted(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Grant, Com
     let Some(id) = actor.token else {
         return Ok(Grant::of(actor.role));
     };
+
     let ended = || {
         CommandError::Denied(format!(
             "the token {id} ({}) has ended or was revoked: ask an admin for another one",
             actor.name
         ))
     };
+
     index
         .access
         .get(&id)

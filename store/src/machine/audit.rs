@@ -41,6 +41,7 @@ pub(super) fn note(
         None => &Actor { name: format!("master {}", proposal.by), role: Role::Admin, token: None },
     };
     let (action, target) = describe(tx.index, &proposal.command);
+
     let outcome = match (&proposal.command, applied) {
         (Command::Audit(AuditCommand::Note { outcome: Some(outcome), .. }), Ok(_)) => {
             words(outcome)
@@ -92,6 +93,7 @@ fn append(
     outcome: String,
 ) -> Result<(), StoreError> {
     let mut head = tx.index.audit;
+
     // The role that the truth knows; what the command says of itself counts where a master vouches.
     let role = actor.token.map_or(actor.role, |id| {
         tx.index.access.get(&id).map_or(Role::Viewer, |row| row.grant.role)
@@ -109,6 +111,7 @@ fn append(
         via: tx.by,
         previous: head.hash,
     };
+
     audit::put(&mut tx.over, &entry);
     (head.last, head.hash) = (entry.number, entry.hash());
     put_head(tx, head);
@@ -122,6 +125,7 @@ pub(super) fn forget(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     else {
         return Ok(());
     };
+
     let first = head.first;
     while head.first <= head.last && head.first - first < FORGOTTEN_MAX {
         let entry = audit::get(&tx.over, head.first)?;
@@ -131,12 +135,15 @@ pub(super) fn forget(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         if entry.time >= end {
             break;
         }
+
         audit::delete(&mut tx.over, head.first);
         head.first += 1;
     }
+
     if head.first > first {
         put_head(tx, head);
     }
+
     Ok(())
 }
 
@@ -229,6 +236,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
             return (action.clone(), target.clone());
         }
     };
+
     (action.to_owned(), target)
 }
 
@@ -236,6 +244,7 @@ fn limits(grant: &saltern_wire::access::Grant) -> String {
     if grant.role != Role::Operator {
         return String::new();
     }
+
     let runs = format!("{} on {}", grant.runnable().join(", "), grant.targets.join(", "));
     match (grant.targets.is_empty(), grant.push.join(", ")) {
         (_, pushes) if pushes.is_empty() => format!(": {runs}"),

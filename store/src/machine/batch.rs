@@ -51,6 +51,7 @@ pub(super) fn handle_passed(tx: &mut Tx<'_>, before: LogicalTime) {
     if time.since(before) < STOOD_STILL {
         return;
     }
+
     for (jid, open) in &mut tx.index.open {
         let Some(batch) = &mut open.batch else { continue };
         let ends = batch.turn_ends(time, open.expires);
@@ -70,18 +71,21 @@ pub(super) fn check(policy: &BatchPolicy) -> Result<(), CommandError> {
     if !policy.size.is_valid() {
         return Err(CommandError::Invalid(format!("{:?} is no size of a batch", policy.size)));
     }
+
     if policy.wait_ms > WAIT_MS_MAX {
         let wait = policy.wait_ms;
         return Err(CommandError::Invalid(format!(
             "a rest of {wait} ms is too long, the limit is {WAIT_MS_MAX} (a day)"
         )));
     }
+
     if policy.slot_timeout_ms == 0 || policy.slot_timeout_ms > WHOLE_MS {
         let turn = policy.slot_timeout_ms;
         return Err(CommandError::Invalid(format!(
             "a turn of {turn} ms: it must have 1 to {WHOLE_MS} (7 days)"
         )));
     }
+
     Ok(())
 }
 
@@ -107,12 +111,14 @@ fn fill(tx: &mut Tx<'_>, jid: JobId) {
     let Some(batch) = open.batch.as_mut().filter(|_| !open.stand.paused && time < expires) else {
         return;
     };
+
     let free = batch.width.saturating_sub(running + batch.rests.len() as u64);
     let free = cast::saturating::<usize>(free);
     let whom: RoaringBitmap = open.held.iter().take(free.min(STEP_MAX)).collect();
     if whom.is_empty() {
         return;
     }
+
     let ends = batch.turn_ends(time, expires);
     for number in &whom {
         batch.turns.insert(number, ends);
@@ -120,11 +126,13 @@ fn fill(tx: &mut Tx<'_>, jid: JobId) {
         let row = ProgressRow { progress: Progress::Waiting, since: time };
         table::put_progress(&mut tx.over, jid, Ordinal(number), row);
     }
+
     open.held -= &whom;
     open.waiting |= &whom;
     if free > STEP_MAX && !open.held.is_empty() {
         tell_tick(&mut tx.over, open, jid, time);
     }
+
     tx.effects.push(Effect::Released { jid, ordinals: whom });
 }
 
@@ -139,6 +147,7 @@ fn wind_up(tx: &mut Tx<'_>, jid: JobId, ending: EndReason) -> Result<(), StoreEr
     if whom.len() > STEP_MAX as u64 {
         tell_tick(&mut tx.over, open, jid, time);
     }
+
     for number in whom.iter().take(STEP_MAX) {
         job::settle(tx, jid, Ordinal(number), progress)?;
     }
@@ -234,17 +243,20 @@ pub(super) fn pause(tx: &mut Tx<'_>, jid: JobId, paused: bool, by: &str) -> Resu
         ))
         .into());
     }
+
     if open.stand.end_reason.is_some() {
         return Err(CommandError::Conflict(format!(
             "the job {jid} goes to no further minion: it was ended"
         ))
         .into());
     }
+
     let stand = JobStatus { paused, ..open.stand };
     if stand != open.stand {
         put_stand(tx, jid, stand, Some(by));
         go_on(tx, jid)?;
     }
+
     Ok(Reply::Done)
 }
 
@@ -288,6 +300,7 @@ fn held<'a>(tx: &'a mut Tx<'_>, jid: JobId) -> Result<&'a OpenJob, Stop> {
         }
         .into());
     }
+
     tx.index
         .open
         .get(&jid)

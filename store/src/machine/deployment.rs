@@ -22,6 +22,7 @@ pub(super) fn supersede(tx: &mut Tx<'_>, newest: JobId) -> Result<(), StoreError
     let Some(new) = tx.index.open.get(&newest).filter(|new| new.scope.is_some()) else {
         return Ok(());
     };
+
     let older =
         tx.index.open.iter().filter(|(jid, open)| **jid != newest && open.scope == new.scope);
     let older: Vec<_> =
@@ -31,9 +32,11 @@ pub(super) fn supersede(tx: &mut Tx<'_>, newest: JobId) -> Result<(), StoreError
             .iter()
             .try_for_each(|number| job::settle(tx, *jid, Ordinal(number), Progress::Superseded))?;
     }
+
     for (jid, _) in older.iter().filter(|(_, ordinals)| !ordinals.is_empty()) {
         job::close_if_done(tx, *jid)?;
     }
+
     release(tx);
     Ok(())
 }
@@ -44,6 +47,7 @@ pub(super) fn release(tx: &mut Tx<'_>) {
     let mut deployments: Vec<_> =
         tx.index.open.iter_mut().filter(|(_, open)| open.scope.is_some()).collect();
     deployments.sort_by_key(|(_, open)| open.opened);
+
     let mut busy = RoaringBitmap::new();
     let mut released = Vec::new();
     for (jid, open) in deployments {
@@ -55,6 +59,7 @@ pub(super) fn release(tx: &mut Tx<'_>) {
             released.push((*jid, free));
         }
     }
+
     for (jid, ordinals) in released {
         ordinals
             .iter()

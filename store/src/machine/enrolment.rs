@@ -95,6 +95,7 @@ fn allow(tx: &mut Tx<'_>, request: &EnrolmentRequest) -> Result<(), Stop> {
         ("uses", uses.unwrap_or(1).into(), u32::MAX.into()),
         ("ms to live", ttl_ms.unwrap_or(1), TTL_MS_MAX),
     ];
+
     if let Some((what, count, max)) =
         bounds.into_iter().find(|(_, count, max)| !(1..=*max).contains(count))
     {
@@ -103,6 +104,7 @@ fn allow(tx: &mut Tx<'_>, request: &EnrolmentRequest) -> Result<(), Stop> {
         ))
         .into());
     }
+
     let expires = ttl_ms.map(|ttl_ms| tx.time.plus(Duration::from_millis(ttl_ms)));
     for key in keys {
         let id = id_of(key);
@@ -114,6 +116,7 @@ fn allow(tx: &mut Tx<'_>, request: &EnrolmentRequest) -> Result<(), Stop> {
             timeline::put(&mut tx.over, Due::Enrolment, expires, &id.0);
         }
     }
+
     Ok(())
 }
 
@@ -124,6 +127,7 @@ fn redeem(tx: &mut Tx<'_>, minion: &MinionId, proof: &Proof) -> Result<Option<Ke
         .get(minion)
         .filter(|held| held.state == KeyState::Pending)
         .map(|held| held.public_key);
+
     let found = table::get(&tx.over, proof.id)?.zip(pending);
     let Some((held, key)) = found.filter(|(held, key)| held.admits(minion, key, proof, tx.time))
     else {
@@ -132,6 +136,7 @@ fn redeem(tx: &mut Tx<'_>, minion: &MinionId, proof: &Proof) -> Result<Option<Ke
         ))
         .into());
     };
+
     let by = match &held.grain {
         Some(grain) => format!("autosign_grains {grain}"),
         None => format!("enrolment token {}", held.id),
@@ -141,5 +146,6 @@ fn redeem(tx: &mut Tx<'_>, minion: &MinionId, proof: &Proof) -> Result<Option<Ke
         Some(uses) => table::put(&mut tx.over, Enrolment { uses: Some(uses - 1), ..held }),
         None => {}
     }
+
     Ok(key::accept(tx, minion, &key.fingerprint(), &by)?)
 }

@@ -39,6 +39,7 @@ pub(super) fn apply(
                 row.creator =
                     actor.filter(|actor| actor.role != Role::Admin).map(|actor| actor.name.clone());
             }
+
             check_holders(tx, advance.commit, holders, *held_until)?;
             let revision = FileRevision {
                 commit: advance.commit,
@@ -49,6 +50,7 @@ pub(super) fn apply(
                 forced: advance.forced,
                 sources: advance.sources.clone(),
             };
+
             row.revisions.insert(0, revision);
             announce(tx, EnvironmentRow { removed: false, ..row });
         }
@@ -58,6 +60,7 @@ pub(super) fn apply(
         }
         FilesCommand::Forget { lost } => forget(tx, lost),
     }
+
     prune(tx)?;
     Ok(Reply::Done)
 }
@@ -75,6 +78,7 @@ pub(super) fn prune(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     if long.is_empty() {
         return Ok(());
     }
+
     let named = named_by_open_work(tx)?;
     for mut row in long {
         let before = row.revisions.len();
@@ -85,10 +89,12 @@ pub(super) fn prune(tx: &mut Tx<'_>) -> Result<(), StoreError> {
                 row.revisions.push(old);
             }
         }
+
         if row.revisions.len() < before {
             environment::put(&mut tx.over, &mut tx.index.environments, row);
         }
     }
+
     Ok(())
 }
 
@@ -115,6 +121,7 @@ pub(super) fn require_usable(index: &Index, revisions: &Revisions) -> Result<(),
             }
         }
     }
+
     Ok(())
 }
 
@@ -158,6 +165,7 @@ fn describe_advance(index: &Index, advance: &Advance) -> String {
         advance.environment,
         advance.commit.short()
     );
+
     let sources = before.map_or(&[][..], |before| &before.sources);
     if let Some(Source { kind, name, commit: Some(to), .. }) =
         advance.sources.iter().find(|new| !sources.contains(new))
@@ -171,6 +179,7 @@ fn describe_advance(index: &Index, advance: &Advance) -> String {
             from.map_or_else(|| "none".into(), |from| from.to_string())
         );
     }
+
     text
 }
 
@@ -189,9 +198,11 @@ fn unmoved(
         creator: None,
         revisions: Vec::new(),
     });
+
     if row.current().map(|current| current.version) == previous {
         return Ok(row);
     }
+
     let happened = match row.current() {
         Some(current) => format!("{} moved it to {}", current.by, current.commit.short()),
         None => "it was removed".to_owned(),
@@ -209,6 +220,7 @@ fn check_limits(index: &Index, advance: &Advance) -> Result<(), CommandError> {
             .chain(&source.master)
             .any(|name| name.len() > SOURCE_NAME_BYTES_MAX)
     };
+
     if !(1..=SOURCES_MAX).contains(&sources.len()) || sources.iter().any(too_long) {
         return Err(CommandError::Invalid(format!(
             "{tree}/{environment} would have {} sources: give it 1 to {SOURCES_MAX}, \
@@ -216,6 +228,7 @@ fn check_limits(index: &Index, advance: &Advance) -> Result<(), CommandError> {
             sources.len()
         )));
     }
+
     let present =
         index.environments.values().filter(|row| row.tree == *tree && !row.removed).count();
     if advance.previous.is_none() && present >= ENVIRONMENTS_MAX {
@@ -224,6 +237,7 @@ fn check_limits(index: &Index, advance: &Advance) -> Result<(), CommandError> {
              remove one before you add {environment}"
         )));
     }
+
     Ok(())
 }
 
@@ -257,6 +271,7 @@ fn check_share(
              which is its share while {free} are free: remove one before you add {environment}"
         )));
     }
+
     Ok(())
 }
 
@@ -274,9 +289,11 @@ fn check_holders(
             commit.short()
         ))
     };
+
     if tx.time > held_until {
         return Err(refuse("it reached the log too late".into()).into());
     }
+
     for holder in holders {
         if !master::is_known(&tx.over, *holder)? {
             return Err(
@@ -284,6 +301,7 @@ fn check_holders(
             );
         }
     }
+
     Ok(())
 }
 

@@ -38,6 +38,7 @@ pub(super) fn apply(
         ))
         .into());
     }
+
     if cluster != ca.cluster && !next.succeeds.contains(&ca.cluster) {
         return Err(CommandError::Invalid(format!(
             "the master list does not say that it succeeds {}",
@@ -45,6 +46,7 @@ pub(super) fn apply(
         ))
         .into());
     }
+
     let [first_master] = next.masters.as_slice() else {
         return Err(CommandError::Invalid(format!(
             "the master list has {} masters, not one",
@@ -52,6 +54,7 @@ pub(super) fn apply(
         ))
         .into());
     };
+
     cancel_jobs(tx)?;
     drop_tokens(tx)?;
     super::enrolment::forget_all(tx)?;
@@ -60,9 +63,11 @@ pub(super) fn apply(
         // anew.
         super::access::drop_all(tx);
     }
+
     for (id, _) in master::all(&tx.over)? {
         master::delete(&mut tx.over, id);
     }
+
     let row = MasterRow {
         name: first_master.name.clone(),
         public_key: first_master.public_key,
@@ -70,6 +75,7 @@ pub(super) fn apply(
         replaces: None,
         token: None,
     };
+
     master::put(&mut tx.over, first_master.id, &row);
     let next_id =
         tx.index.next_master.max(first_master.id.0.saturating_add(1)).saturating_add(IDS_SKIPPED);
@@ -104,6 +110,7 @@ fn cancel_jobs(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         }
         job::close_if_done(tx, jid)?;
     }
+
     Ok(())
 }
 

@@ -44,6 +44,7 @@ pub(super) fn open(
     if let Some(batch_policy) = &batch_policy {
         batch::check(batch_policy)?;
     }
+
     // Minions wait for their slots only if the signed job tells them to.
     if intent.batched != batch_policy.is_some() {
         let message = format!(
@@ -52,20 +53,24 @@ pub(super) fn open(
         );
         return Err(CommandError::Invalid(message).into());
     }
+
     let scope = deployment_scope(&intent.invocation());
     if scope.is_some() && batch_policy.is_some() {
         let message = "a deployment takes no batch, whose places absent minions would keep: \
                        apply a plan in batches";
         return Err(CommandError::Invalid(message.into()).into());
     }
+
     let jid = intent.jid;
     let mut expected = &intent.targets & &tx.index.accepted;
+
     // Rows have one form for one set, however a job's came: what masters hold is compared by its
     // bytes.
     expected.remove_run_compression();
     if expected.is_empty() {
         return Err(CommandError::NoTargets.into());
     }
+
     let max = tx.index.settings.open_jobs_max;
     tx.index.open_by.check(token.as_ref(), max).map_err(|full| {
         CommandError::Limit(match full {
@@ -82,6 +87,7 @@ pub(super) fn open(
             ),
         })
     })?;
+
     let row = JobRow {
         job: job.clone(),
         opened: tx.time,
@@ -91,6 +97,7 @@ pub(super) fn open(
         token,
         scope,
     };
+
     job::put(&mut tx.over, jid, &row);
     let expires = intent.expires();
     timeline::put(&mut tx.over, Due::Acceptance, expires, &jid.to_bytes());
@@ -98,6 +105,7 @@ pub(super) fn open(
         tx.index.newest_job = Some(jid);
         meta::put_bytes(&mut tx.over, meta::NEWEST_JOB, &jid.to_bytes());
     }
+
     let minions = names(tx, &row.expected);
     let none = RoaringBitmap::new;
     let batch = batch_policy
@@ -120,6 +128,7 @@ pub(super) fn open(
         batch,
         scope: row.scope,
     };
+
     tx.index.put_open(jid, open);
     tx.closed.remove(&jid);
     tx.effects.push(Effect::JobOpened { job: job.clone(), jid });
@@ -137,6 +146,7 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
         ))
         .into());
     }
+
     let intent = job
         .peek()
         .map_err(|error| CommandError::Invalid(format!("the job cannot be read: {error}")))?;
@@ -149,6 +159,7 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
         ))
         .into());
     }
+
     // A master that was removed takes nothing any more: minions would not believe it.
     let is_bootstrapped = tx.index.ca.is_some();
     if is_bootstrapped && !master::is_known(&tx.over, intent.master)? {
@@ -159,6 +170,7 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
         ))
         .into());
     }
+
     if intent.function.is_empty() || intent.function.len() > FUNCTION_NAME_BYTES_MAX {
         return Err(CommandError::Invalid(format!(
             "the function's name has {} bytes, it must have 1 to {FUNCTION_NAME_BYTES_MAX}",
@@ -166,6 +178,7 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
         ))
         .into());
     }
+
     if tx.index.open.contains_key(&intent.jid) || job::get(&tx.over, intent.jid)?.is_some() {
         return Err(CommandError::Conflict(format!(
             "there is a job {} already; submit it again",
@@ -173,9 +186,11 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
         ))
         .into());
     }
+
     if let Some(revisions) = &intent.revisions {
         super::files::require_usable(tx.index, revisions)?;
     }
+
     Ok(intent)
 }
 
@@ -186,15 +201,18 @@ pub(super) fn accept(tx: &mut Tx<'_>, accepted: &[(JobId, Ordinal)]) -> Result<R
         if !open.waiting.remove(ordinal.0) {
             continue;
         }
+
         open.accepted.insert(ordinal.0);
         batch::end_turn(&mut tx.over, open, *jid, *ordinal);
         let row = ProgressRow { progress: Progress::Accepted, since: tx.time };
         job::put_progress(&mut tx.over, *jid, *ordinal, row);
         changed.push((*jid, *ordinal));
     }
+
     if !changed.is_empty() {
         tx.effects.push(Effect::JobAccepted { accepted: changed });
     }
+
     Ok(Reply::Done)
 }
 
@@ -255,6 +273,7 @@ pub(super) fn put_result(
         }
         return Ok(());
     }
+
     if let Some(end) = job::end(&tx.over, jid)? {
         job::put_end(&mut tx.over, jid, EndRow { returned: end.returned + 1, ..end });
     }
@@ -338,12 +357,14 @@ pub(super) fn standing(
             (false, false) => Involvement::Untargeted,
         });
     }
+
     let expected = expected(tx, jid)?;
     let standing = match &expected {
         None => Involvement::NoJob,
         Some(expected) if expected.contains(ordinal.0) => Involvement::Settled,
         Some(_) => Involvement::Untargeted,
     };
+
     // A batch of late returns is often about one job: its record is read once.
     tx.closed.insert(jid, expected);
     Ok(standing)

@@ -52,6 +52,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &KeyCommand) -> Result<Reply, Stop
             }
         }
     }
+
     Ok(Reply::Keys(changed))
 }
 
@@ -72,16 +73,19 @@ fn submit(
         decided_by: None,
         cloned: None,
     };
+
     match tx.index.keys.get(minion) {
         Some(held) if held.public_key == public_key => return Ok(None),
         Some(_) => return deny(tx, record),
         None => {}
     }
+
     if tx.index.settings.auto_accept {
         take_denied(tx, minion, &record.fingerprint())?;
         decide(tx, &mut record, KeyState::Accepted, AUTO_ACCEPT)?;
         return Ok(Some(record));
     }
+
     check_pending(tx.index, record.source.as_ref())?;
     take_denied(tx, minion, &record.fingerprint())?;
     put(tx, &record);
@@ -115,6 +119,7 @@ fn deny(tx: &mut Tx<'_>, mut record: KeyRecord) -> Result<Option<KeyRecord>, Sto
     if held.iter().any(|denied| denied.public_key == record.public_key) {
         return Ok(None);
     }
+
     if held.len() >= DENIED_KEYS_PER_ID_MAX {
         return Err(CommandError::Limit(format!(
             "{} keys are denied for {} already; delete some of them",
@@ -123,6 +128,7 @@ fn deny(tx: &mut Tx<'_>, mut record: KeyRecord) -> Result<Option<KeyRecord>, Sto
         ))
         .into());
     }
+
     record.state = KeyState::Denied;
     put_denied(tx, &record);
     tx.effects.push(Effect::Key { record: Box::new(record.clone()), deleted: false });
@@ -135,6 +141,7 @@ fn mark_cloned(tx: &mut Tx<'_>, minion: &MinionId, public_key: &PublicKey) -> Op
     if held.public_key != *public_key || held.state != KeyState::Accepted || held.cloned.is_some() {
         return None;
     }
+
     let record = KeyRecord { cloned: Some(tx.time), ..held.clone() };
     put(tx, &record);
     tx.effects.push(Effect::Key { record: Box::new(record.clone()), deleted: false });
@@ -155,6 +162,7 @@ pub(super) fn accept(
         decide(tx, &mut record, KeyState::Accepted, by)?;
         return Ok(Some(record));
     }
+
     let Some(mut record) = take_denied(tx, minion, fingerprint)? else { return Ok(None) };
     if let Some(mut other) = held {
         remove(tx, &other);
@@ -165,6 +173,7 @@ pub(super) fn accept(
         tx.effects.push(Effect::Key { record: Box::new(other.clone()), deleted: false });
         forget_minion(tx, ordinal)?;
     }
+
     decide(tx, &mut record, KeyState::Accepted, by)?;
     Ok(Some(record))
 }
@@ -179,6 +188,7 @@ fn reject(
     let Some(mut record) = held.filter(|held| held.state != KeyState::Rejected).cloned() else {
         return Ok(None);
     };
+
     decide(tx, &mut record, KeyState::Rejected, by)?;
     if let Some(ordinal) = record.ordinal {
         job::lose(tx, ordinal)?;
@@ -202,6 +212,7 @@ fn delete(
             None => return Ok(None),
         },
     };
+
     tx.effects.push(Effect::Key { record: Box::new(record.clone()), deleted: true });
     forget_minion(tx, record.ordinal)?;
     Ok(Some(record))
@@ -234,6 +245,7 @@ fn decide(
     if state == KeyState::Accepted && record.ordinal.is_none() {
         record.ordinal = Some(number(tx, &record.minion)?);
     }
+
     if record.state == KeyState::Pending {
         timeline::delete(
             &mut tx.over,
@@ -242,6 +254,7 @@ fn decide(
             record.minion.as_str().as_bytes(),
         );
     }
+
     record.state = state;
     record.cloned = None;
     record.decided = Some(tx.time);
@@ -254,6 +267,7 @@ fn decide(
 /// The next ordinal, for ever `minion`'s.
 fn number(tx: &mut Tx<'_>, minion: &MinionId) -> Result<Ordinal, StoreError> {
     let ordinal = Ordinal(tx.index.next_ordinal);
+
     // Four thousand million acceptances: not reached, but never wrapped around either.
     let next = tx.index.next_ordinal.checked_add(1);
     tx.index.next_ordinal =

@@ -45,6 +45,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
                 secret_check: secret_check.clone(),
                 certificate_pem: ca_certificate_pem.clone(),
             };
+
             bootstrap(tx, row, master_list)?;
             super::level::raise(tx, *level)?;
             if **settings != tx.index.settings {
@@ -52,6 +53,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
                 tx.index.settings.clone_from(settings);
                 tx.effects.push(Effect::Settings { settings: settings.clone() });
             }
+
             Ok(Reply::Done)
         }
         MasterCommand::Token { secret_hash, ttl_ms, uses } => {
@@ -90,6 +92,7 @@ fn bootstrap(tx: &mut Tx<'_>, row: CaRow, master_list: &Signed<MasterList>) -> R
         ))
         .into());
     }
+
     let listed = read(master_list, &row.public_key, row.cluster)?;
     let [first_master] = listed.masters.as_slice() else {
         return Err(CommandError::Invalid(format!(
@@ -98,6 +101,7 @@ fn bootstrap(tx: &mut Tx<'_>, row: CaRow, master_list: &Signed<MasterList>) -> R
         ))
         .into());
     };
+
     if first_master.id != FIRST_MASTER {
         return Err(CommandError::Invalid(format!(
             "the first master has the id {}, not {FIRST_MASTER}",
@@ -105,6 +109,7 @@ fn bootstrap(tx: &mut Tx<'_>, row: CaRow, master_list: &Signed<MasterList>) -> R
         ))
         .into());
     }
+
     let master = MasterRow {
         name: first_master.name.clone(),
         public_key: first_master.public_key,
@@ -112,6 +117,7 @@ fn bootstrap(tx: &mut Tx<'_>, row: CaRow, master_list: &Signed<MasterList>) -> R
         replaces: None,
         token: None,
     };
+
     master::put(&mut tx.over, FIRST_MASTER, &master);
     super::secret::hold_alone(tx, FIRST_MASTER, row.public_key)?;
     meta::put_ca(&mut tx.over, &row);
@@ -143,6 +149,7 @@ fn check(listed: &MasterList, cluster: ClusterId) -> Result<(), CommandError> {
             listed.cluster
         )));
     }
+
     let max = MASTERS_MAX;
     if listed.masters.is_empty() || listed.masters.len() > max {
         return Err(CommandError::Limit(format!(
@@ -150,6 +157,7 @@ fn check(listed: &MasterList, cluster: ClusterId) -> Result<(), CommandError> {
             listed.masters.len()
         )));
     }
+
     let ids: BTreeSet<_> = listed.masters.iter().map(|master| master.id).collect();
     let names: BTreeSet<_> = listed.masters.iter().map(|master| master.name.as_str()).collect();
     if ids.len() < listed.masters.len() || names.len() < listed.masters.len() {
@@ -157,6 +165,7 @@ fn check(listed: &MasterList, cluster: ClusterId) -> Result<(), CommandError> {
             "the master list has two masters of one id or one name".into(),
         ));
     }
+
     Ok(())
 }
 
@@ -172,17 +181,20 @@ fn token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], ttl_ms: u64, uses: u32) -> Res
         ))
         .into());
     }
+
     if master::token(&tx.over, secret_hash)?.is_some() {
         return Err(
             CommandError::Conflict("this token was made before; make another one".into()).into()
         );
     }
+
     if master::tokens(&tx.over, TOKENS_MAX)? >= TOKENS_MAX {
         return Err(CommandError::Limit(format!(
             "{TOKENS_MAX} join tokens are waiting; let some of them end"
         ))
         .into());
     }
+
     let expires = tx.time.plus(Duration::from_millis(ttl_ms));
     master::put_token(&mut tx.over, secret_hash, TokenRow { expires, uses });
     timeline::put(&mut tx.over, Due::Token, expires, secret_hash);
@@ -203,6 +215,7 @@ fn join(
     {
         return given_before(tx, *id);
     }
+
     let refuse = |cause: &str| {
         CommandError::Token(format!("{cause}; make a new one with `saltern cluster join-token`"))
     };
@@ -211,12 +224,14 @@ fn join(
     if token.expires <= tx.time {
         return Err(refuse(&format!("the join token ended at {}", token.expires)).into());
     }
+
     // A master that was just removed can still derive every join token. All of them end with the
     // rotation.
     let secrets = meta::secrets(&tx.over)?;
     if secrets.wanted > secrets.epoch {
         return Err(refuse("the state secret is being changed, which ends every join token").into());
     }
+
     let listed = listed(tx)?;
     let mut stale = Vec::new();
     for (id, row) in
@@ -233,9 +248,11 @@ fn join(
         }
         stale.push(*id);
     }
+
     for id in stale {
         master::delete(&mut tx.over, id);
     }
+
     use_token(tx, secret_hash, token);
     let row = MasterRow {
         name: name.into(),
@@ -244,6 +261,7 @@ fn join(
         replaces: None,
         token: Some(*secret_hash),
     };
+
     Ok(Reply::Joined { master: give_id(tx, &row) })
 }
 
@@ -285,6 +303,7 @@ fn rejoin(
     if let Some((id, _)) = masters.iter().find(|(_, row)| same(row)) {
         return given_before(tx, *id);
     }
+
     let listed = listed(tx)?;
     if !listed.contains(&gone) {
         let cause = format!(
@@ -292,6 +311,7 @@ fn rejoin(
         );
         return Err(CommandError::NotFound(cause).into());
     }
+
     let mut stale = Vec::new();
     for (id, row) in &masters {
         let earlier = row.replaces == Some(gone) && !listed.contains(id);
@@ -304,13 +324,16 @@ fn rejoin(
             ))
             .into());
         }
+
         if clashes || earlier {
             stale.push(*id);
         }
     }
+
     for id in stale {
         master::delete(&mut tx.over, id);
     }
+
     let row = MasterRow {
         name: name.into(),
         public_key,
@@ -318,6 +341,7 @@ fn rejoin(
         replaces: Some(gone),
         token: None,
     };
+
     Ok(Reply::Joined { master: give_id(tx, &row) })
 }
 
@@ -363,6 +387,7 @@ fn plan(tx: &mut Tx<'_>, next: &MasterList) -> Result<Reply, Stop> {
     let rows = master::all(&tx.over)?;
     require_follows(next, &held, &rows)?;
     require_same_identities(next, &held, &rows)?;
+
     match meta::plan(&tx.over)? {
         Some(planned) if planned.version > held.version && planned != *next => {
             let cause = format!(
@@ -393,6 +418,7 @@ fn require_follows(
             held.version + 1
         )));
     }
+
     // An id that was given and taken back comes from a join that was answered before its master was
     // removed.
     let is_known = |id: MasterId| rows.iter().any(|(known, _)| *known == id);
@@ -402,6 +428,7 @@ fn require_follows(
             strange.id, strange.name
         )));
     }
+
     Ok(())
 }
 
@@ -415,6 +442,7 @@ fn require_same_identities(
     for record in &next.masters {
         let id = record.id;
         let before = held.master(record.id);
+
         if !rows.iter().any(|(known, row)| {
             *known == id && row.public_key == record.public_key && row.name == record.name
         }) {
@@ -423,6 +451,7 @@ fn require_same_identities(
             );
             return Err(CommandError::Invalid(cause));
         }
+
         let moves = before.is_none_or(|before| before.endpoints != record.endpoints);
         if moves && let Some(host) = record.endpoints.reserved_host() {
             let cause = format!(
@@ -431,6 +460,7 @@ fn require_same_identities(
             );
             return Err(CommandError::Invalid(cause));
         }
+
         let serves = before.is_some_and(|before| before.state != MasterState::Joining);
         if serves && (moves || record.state == MasterState::Joining) {
             let cause = format!(
@@ -439,6 +469,7 @@ fn require_same_identities(
             return Err(CommandError::Invalid(cause));
         }
     }
+
     let made_up =
         next.retired.iter().any(|retired| held.signer(retired.id) != Some(&retired.public_key));
     if made_up || next.succeeds != held.succeeds {
@@ -448,6 +479,7 @@ fn require_same_identities(
         );
         return Err(CommandError::Invalid(cause));
     }
+
     Ok(())
 }
 
@@ -466,6 +498,7 @@ fn replace_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) -> Res
         removed |= !follows(gone.id);
         master::delete(&mut tx.over, gone.id);
     }
+
     if removed {
         super::secret::want_anew(tx)?;
         // The removed master may have begun a join of its own, to complete it later and be given
@@ -477,6 +510,7 @@ fn replace_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) -> Res
             }
         }
     }
+
     put_master_list(tx, master_list);
     Ok(Reply::Done)
 }

@@ -46,15 +46,18 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
                 CommandError::Invalid(format!("{name:?} is no name of a mine function")).into()
             );
         }
+
         let held = mine::stamp(&tx.over, *ordinal, name)?;
         if held.is_none() {
             new.insert(name);
         }
+
         let before =
             taken.iter().rev().find(|(found, ..)| *found == name).map(|(_, stamp, _)| *stamp);
         if before.or(held).is_some_and(|stamp| report.stamp <= stamp) {
             continue;
         }
+
         let row = mine::encode(report.stamp, report.value.as_ref());
         let len = row.len();
         if len > MINE_VALUE_BYTES_MAX + 256 {
@@ -64,8 +67,10 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
             ))
             .into());
         }
+
         taken.push((name, report.stamp, row));
     }
+
     if !new.is_empty()
         && mine::count(&tx.over, *ordinal, FUNCTIONS_MAX)? + new.len() > FUNCTIONS_MAX
     {
@@ -74,16 +79,19 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
         ))
         .into());
     }
+
     let mut functions = Vec::with_capacity(taken.len());
     for (name, _, row) in taken {
         mine::put(&mut tx.over, *ordinal, name, row);
         functions.push(name.to_owned());
     }
+
     functions.sort_unstable();
     functions.dedup();
     if !functions.is_empty() {
         tx.effects.push(Effect::Mine { minion, functions });
     }
+
     Ok(Reply::Done)
 }
 

@@ -21,12 +21,14 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MinionCommand) -> Result<Reply, S
         ))
         .into());
     };
+
     let before = facts::get(&tx.over, ordinal)?;
     let enrolled = match &before {
         Some(before) if before.incarnation == *incarnation => before.enrolled,
         Some(_) => tx.time,
         None => accepted,
     };
+
     // A master that only announces an incarnation knows no grains. If the minion has told them
     // meanwhile, through another master, they stay.
     let told =
@@ -40,7 +42,9 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MinionCommand) -> Result<Reply, S
         facts,
         history: None,
     };
+
     let len = saltern_wire::encode(&row).len();
+
     // The row is a little larger than the grains alone, hence the room on top of the limit.
     if len > FACTS_BYTES_MAX + 1024 {
         return Err(CommandError::Limit(format!(
@@ -48,16 +52,19 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MinionCommand) -> Result<Reply, S
         ))
         .into());
     }
+
     if let Some(before) = before
         .as_ref()
         .filter(|before| before.incarnation == *incarnation && !before.facts.is_empty())
     {
         row.history.insert(before.history()).record(tx.time, &before.facts, &row.facts);
     }
+
     facts::put(&mut tx.over, ordinal, &row);
     tx.effects.push(Effect::Facts { minion: minion.clone() });
     if before.is_some_and(|before| before.incarnation != *incarnation) {
         job::lose(tx, ordinal)?;
     }
+
     Ok(Reply::Done)
 }

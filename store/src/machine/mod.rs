@@ -134,6 +134,7 @@ pub(crate) fn apply(
     {
         return recall(tx, row);
     }
+
     let applied = match carry_out(tx, proposal) {
         Ok(reply) => Ok(reply),
         Err(Stop::Refused(refused)) => Err(refused),
@@ -143,6 +144,7 @@ pub(crate) fn apply(
     if let Some(request) = proposal.request {
         remember(tx, request, &applied);
     }
+
     Ok(applied)
 }
 
@@ -161,6 +163,7 @@ fn carry_out(tx: &mut Tx<'_>, proposal: &Proposal) -> Result<Reply, Stop> {
     if let Some(actor) = &proposal.actor {
         access::permit(&tx.over, tx.index, tx.time, actor, command)??;
     }
+
     let token = proposal.actor.as_ref().and_then(|actor| actor.token);
     match command {
         Command::Tick => tick::tick(tx),
@@ -215,6 +218,7 @@ fn remember(tx: &mut Tx<'_>, request: RequestId, applied: &Applied) {
         )
         | Err(_) => Answer::Whole(applied.clone()),
     };
+
     table::request::put(
         &mut tx.over,
         request,

@@ -26,14 +26,17 @@ pub(super) fn keep(
     if tx.name(ordinal).is_none() {
         return Ok(Recorded::Untargeted);
     }
+
     let subject = returns::piece_subject(part.jid, ordinal, &part.digest, part.part);
     if returns::piece_bytes(&tx.over, Table::Orphans, &subject)?.is_some() {
         return Ok(Recorded::Orphan);
     }
+
     let own = tx.index.orphans_bytes_by.get(&ordinal).copied().unwrap_or(0);
     if own > ORPHANS_BYTES_MAX.saturating_sub(tx.index.orphans_bytes) {
         return Ok(Recorded::Orphan);
     }
+
     let row = ReturnRow {
         digest: part.digest,
         parts: part.parts,
@@ -41,17 +44,20 @@ pub(super) fn keep(
         via: tx.by,
         recorded: tx.time,
     };
+
     returns::put_piece(&mut tx.over, Table::Orphans, &subject, &row);
     timeline::put(&mut tx.over, Due::Orphan, tx.time, &subject);
     let cost = returns::orphan_cost(&tx.over, &subject)?;
     tx.index.orphans_bytes += cost;
     tx.index.orphans_bytes_by.insert(ordinal, own + cost);
+
     while tx.index.orphans_bytes > ORPHANS_BYTES_MAX {
         let oldest = timeline::first(&tx.over, &tx.over.horizons, Due::Orphan, 1)?.pop();
         let Some((time, oldest)) = oldest else { break };
         forget(tx, time, &oldest)?;
         tx.over.horizons.found(Due::Orphan, time);
     }
+
     meta::put_number(&mut tx.over, meta::ORPHANS_BYTES, tx.index.orphans_bytes);
     Ok(Recorded::Orphan)
 }
@@ -68,6 +74,7 @@ pub(super) fn forget(
     if let Some(own) = tx.index.orphans_bytes_by.remove(&ordinal).filter(|own| *own > cost) {
         tx.index.orphans_bytes_by.insert(ordinal, own - cost);
     }
+
     returns::delete_piece(&mut tx.over, Table::Orphans, subject);
     timeline::delete(&mut tx.over, Due::Orphan, recorded, subject);
     meta::put_number(&mut tx.over, meta::ORPHANS_BYTES, tx.index.orphans_bytes);

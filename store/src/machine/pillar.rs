@@ -34,6 +34,7 @@ pub(super) fn apply(
             pillar::put_secret(&mut tx.over, name, None, tx.time);
         }
     }
+
     Ok(Reply::Done)
 }
 
@@ -64,6 +65,7 @@ fn label(tx: &mut Tx<'_>, minion: &MinionId, change: &LabelChange) -> Result<(),
         ))
         .into());
     };
+
     let mut labels = pillar::labels(&tx.over, ordinal)?;
     labels.retain(|name, _| !change.remove.contains(name));
     labels.extend(change.set.clone());
@@ -91,6 +93,7 @@ fn with_value(
     actor: Option<&Actor>,
 ) -> Result<SealedSecret, Stop> {
     check_word("name of a secret", name).map_err(invalid)?;
+
     // A master that was removed knows the former state secret.
     if value.epoch != meta::secrets(&tx.over)?.epoch {
         return Err(CommandError::Conflict(format!(
@@ -98,6 +101,7 @@ fn with_value(
         ))
         .into());
     }
+
     let readers = match pillar::secret(&tx.over, name)? {
         Some(before) => before.record.readers,
         None if pillar::secrets(&tx.over)?.len() < SECRETS_MAX => Readers::default(),
@@ -108,6 +112,7 @@ fn with_value(
             .into());
         }
     };
+
     let by = actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
     Ok(SealedSecret {
         record: SecretRecord { name: name.into(), readers, set: tx.time, by },

@@ -65,6 +65,7 @@ fn record_part(
             }
         }
     }
+
     if let Some(reason) = malformed(tx, part) {
         return finish(tx, ordinal, part, Err(reason));
     }
@@ -72,6 +73,7 @@ fn record_part(
         let outcome = read(&part.body, &part.digest);
         return finish(tx, ordinal, part, outcome);
     }
+
     assemble(tx, ordinal, part)
 }
 
@@ -87,6 +89,7 @@ fn malformed(tx: &Tx<'_>, part: &ReturnPart) -> Option<String> {
     if part.parts == 0 || part.part >= part.parts || part.parts > PARTS_MAX {
         return Some(format!("part {} of {} is not a part", part.part, part.parts));
     }
+
     if part.body.len() > RETURN_PART_BYTES_MAX {
         return Some(format!(
             "a part has {} bytes, the limit is {RETURN_PART_BYTES_MAX}",
@@ -122,6 +125,7 @@ fn assemble(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Reco
     } else {
         None
     };
+
     let mut row = match held {
         Some(row) if row.digest == part.digest && row.parts == part.parts => row,
         other => {
@@ -131,6 +135,7 @@ fn assemble(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Reco
             AssemblyRow { digest: part.digest, parts: part.parts, have: Vec::new(), bytes: 0 }
         }
     };
+
     let Err(place) = row.have.binary_search(&part.part) else { return Ok(Recorded::Part) };
     row.have.insert(place, part.part);
     row.bytes += part.body.len() as u64;
@@ -139,12 +144,14 @@ fn assemble(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Reco
         job::note_partial(tx, jid, ordinal, false);
         return finish(tx, ordinal, part, Err(reason));
     }
+
     returns::put_part(&mut tx.over, jid, ordinal, part.part, &part.body);
     if row.have.len() < usize::from(row.parts) {
         returns::put_assembly(&mut tx.over, jid, ordinal, &row);
         job::note_partial(tx, jid, ordinal, true);
         return Ok(Recorded::Part);
     }
+
     returns::delete_assembly(&mut tx.over, jid, ordinal);
     job::note_partial(tx, jid, ordinal, false);
     let whole = returns::join(&tx.over, jid, ordinal)?;
@@ -152,6 +159,7 @@ fn assemble(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Reco
     if outcome.is_err() {
         returns::clear_parts(&mut tx.over, jid, ordinal);
     }
+
     finish(tx, ordinal, part, outcome)
 }
 
@@ -171,10 +179,12 @@ fn finish(
             (outcome, body)
         }
     };
+
     if part.parts == 1 {
         // An incomplete answer that was begun before has lost.
         drop_assembly(tx, jid, ordinal)?;
     }
+
     // A minion that owes an answer has no return on record; otherwise, a return on record here can
     // only be an earlier refusal.
     let had_refused =
@@ -187,11 +197,13 @@ fn finish(
     } else {
         job::put_result(tx, jid, ordinal, progress_of(&outcome))?;
     }
+
     // Every expected minion has an ordinal, and every ordinal has a name.
     if let Some(minion) = tx.name(ordinal) {
         let record = ReturnRecord { jid, minion, ordinal, outcome, via: tx.by, recorded: tx.time };
         tx.effects.push(Effect::Returned { record: Box::new(record) });
     }
+
     job::close_if_done(tx, jid)?;
     Ok(Recorded::Committed)
 }
@@ -233,6 +245,7 @@ fn contradict(
     if held.digest == part.digest {
         return Ok(Recorded::Duplicate);
     }
+
     let subject = returns::piece_subject(part.jid, ordinal, &part.digest, part.part);
     let known = returns::piece_bytes(&tx.over, Table::Conflicts, &subject)?.is_some();
     let kept = returns::conflicts(&tx.over, part.jid, ordinal, CONFLICT_PIECES_MAX)?;
@@ -246,5 +259,6 @@ fn contradict(
         };
         returns::put_piece(&mut tx.over, Table::Conflicts, &subject, &row);
     }
+
     Ok(Recorded::Conflict)
 }

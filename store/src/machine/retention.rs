@@ -65,6 +65,7 @@ pub(super) fn forget(tx: &mut Tx<'_>, kept: Duration) -> Result<(), StoreError> 
     let Some(newest) = over.checked_sub(1).map(LogicalTime::from_unix_micros) else {
         return Ok(());
     };
+
     let due =
         timeline::upto(&tx.over, &tx.over.horizons, Due::Retention, newest, JOBS_PER_TICK_MAX)?;
     let Some((time, subject)) = due.last() else { return Ok(()) };
@@ -74,10 +75,12 @@ pub(super) fn forget(tx: &mut Tx<'_>, kept: Duration) -> Result<(), StoreError> 
     for jid in &jids {
         tx.closed.insert(*jid, None);
     }
+
     for (first, last) in runs(tx, jids)? {
         job::purge_run(&mut tx.over, first, last);
         job::widen(&mut tx.freed, (first, last));
     }
+
     Ok(())
 }
 
@@ -86,9 +89,11 @@ fn runs(tx: &Tx<'_>, mut due: Vec<JobId>) -> Result<Vec<(JobId, JobId)>, StoreEr
     due.sort_unstable();
     due.dedup();
     let (Some(first), Some(last)) = (due.first(), due.last()) else { return Ok(Vec::new()) };
+
     // Jobs that are done and not due yet, between the first due one and the last.
     let mut kept = Vec::new();
     let mut looked = 0;
+
     let mut wrong = None;
     let mut waiting = due.iter().peekable();
     let mut seen_upto = *last;
@@ -104,26 +109,32 @@ fn runs(tx: &Tx<'_>, mut due: Vec<JobId>) -> Result<Vec<(JobId, JobId)>, StoreEr
                     return ControlFlow::Break(());
                 }
             };
+
             looked += 1;
             if looked > LOOKED_PER_TICK_MAX {
                 seen_upto = jid;
                 return ControlFlow::Break(());
             }
+
             while waiting.next_if(|due| **due < jid).is_some() {}
             if waiting.peek() != Some(&&jid) {
                 kept.push(jid);
             }
+
             ControlFlow::Continue(())
         },
     )?;
+
     if let Some(error) = wrong {
         return Err(error);
     }
+
     let held_between = |low: JobId, high: JobId| {
         let next = kept.partition_point(|jid| *jid <= low);
         let done = kept.get(next).is_some_and(|jid| *jid < high);
         done || tx.index.open.range((Bound::Excluded(low), Bound::Excluded(high))).next().is_some()
     };
+
     let mut runs: Vec<(JobId, JobId)> = Vec::new();
     for jid in due {
         match runs.last_mut() {
@@ -131,6 +142,7 @@ fn runs(tx: &Tx<'_>, mut due: Vec<JobId>) -> Result<Vec<(JobId, JobId)>, StoreEr
             Some(_) | None => runs.push((jid, jid)),
         }
     }
+
     Ok(runs)
 }
 
@@ -146,6 +158,7 @@ mod tests {
         {
             let kept = Duration::from_secs(kept);
             assert_eq!(bucket(kept), bucket_seconds * second, "{kept:?}");
+
             for done in [0, 1, 17 * second + 5, 86_400 * second - 1, 86_400 * second] {
                 let done = LogicalTime::from_unix_micros(done);
                 let late = due(done, kept).since(done.plus(kept));

@@ -58,23 +58,29 @@ pub(super) fn walk(tx: &mut Tx<'_>) -> Result<(), StoreError> {
                 next = Some(key.to_vec());
                 return ControlFlow::Break(());
             }
+
             rows += 1;
             bytes += key.len() + value.len();
             read.push((table, key.to_vec(), value.to_vec()));
             ControlFlow::Continue(())
         })?;
+
         if let Some(key) = next {
             start = key;
             break;
         }
+
         (place, start) = (place + 1, Vec::new());
     }
+
     if place >= ROUND.len() {
         (place, start) = (0, Vec::new());
     }
+
     for (table, key, value) in read {
         tx.over.trace.read(table, &key, &value);
     }
+
     let place = u8::try_from(place).unwrap_or(0);
     meta::put_bytes(&mut tx.over, meta::SCRUB, &[&[place], start.as_slice()].concat());
     Ok(())

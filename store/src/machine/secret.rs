@@ -56,6 +56,7 @@ fn draw(tx: &mut Tx<'_>, held: meta::SecretsRow, drawn: &DrawnSecret) -> Result<
         );
         return Err(CommandError::Conflict(cause).into());
     }
+
     if drawn.secret_check.is_empty() || drawn.secret_check.len() > CHECK_BYTES_MAX {
         let found = drawn.secret_check.len();
         let cause = format!(
@@ -63,6 +64,7 @@ fn draw(tx: &mut Tx<'_>, held: meta::SecretsRow, drawn: &DrawnSecret) -> Result<
         );
         return Err(CommandError::Invalid(cause).into());
     }
+
     if !drawn.is_signed_for(&super::master::held(tx)?) {
         let cause = format!(
             "the state secret {epoch} is not signed by a master of the current master list: \
@@ -138,6 +140,7 @@ fn share(
     let Sharing { number, dealers, holders, threshold } = &sharing;
     let dealing: BTreeSet<_> = dealers.iter().collect();
     let holding: BTreeSet<_> = holders.iter().collect();
+
     let fit = dealing.len() == dealers.len()
         && dealing.iter().all(|dealer| held.holders.contains(**dealer));
     if !fit || dealers.len() != usize::from(held.holders.threshold) {
@@ -147,6 +150,7 @@ fn share(
         );
         return Err(CommandError::Conflict(cause).into());
     }
+
     let master_list = super::master::held(tx)?;
     let listed = holding.len() == holders.len()
         && holding.iter().all(|holder| master_list.master(**holder).is_some());
@@ -156,6 +160,7 @@ fn share(
         )
         .into());
     }
+
     // Holders leave by a master list, which a majority signs and the audit log shows, and not on
     // the leader's word alone.
     let stays = |holder: MasterId| {
@@ -177,6 +182,7 @@ fn share(
         );
         return Err(CommandError::Conflict(cause).into());
     }
+
     for (at, dealer) in dealers.iter().enumerate() {
         if !commitments
             .get(at)
@@ -221,23 +227,27 @@ fn shared(tx: &mut Tx<'_>, holders: &Holders) -> Result<Reply, Stop> {
         );
         return Err(CommandError::Conflict(cause).into());
     };
+
     let ids: BTreeSet<_> = holders.shares.iter().map(|(holder, _)| *holder).collect();
     let fit = ids.len() == holders.shares.len()
         && ids.iter().all(|holder| sharing.holders.contains(holder));
     let ca = tx.index.ca.as_ref().map(|ca| ca.public_key);
     let made_up = ca.is_some_and(|ca| holders.fit(&ca).is_ok());
+
     let as_committed = || {
         holders
             .shares
             .iter()
             .all(|(holder, public)| public_share(&held.commitments, *holder) == Ok(*public))
     };
+
     if !fit || holders.threshold != sharing.threshold || !made_up || !as_committed() {
         return Err(CommandError::Invalid(
             "these are not the shares of the CA's key that were to be dealt".into(),
         )
         .into());
     }
+
     meta::put_ca_custody(
         &mut tx.over,
         &Custody { accusations: held.accusations, ..Custody::of(holders.clone()) },

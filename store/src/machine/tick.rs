@@ -38,6 +38,7 @@ pub(super) fn tick(tx: &mut Tx<'_>) -> Result<Reply, Stop> {
             retention::forget(tx, kept(tx.index, kind))?;
             continue;
         }
+
         let Some(end) = before(tx.time, kept(tx.index, kind)) else { continue };
         for (time, subject) in
             timeline::upto(&tx.over, &tx.over.horizons, kind, end, due_max(kind))?
@@ -47,16 +48,19 @@ pub(super) fn tick(tx: &mut Tx<'_>) -> Result<Reply, Stop> {
                     expire(tx, time, &subject, EXPIRED_PER_TICK_MAX.saturating_sub(expired))?;
                 continue;
             }
+
             if kind == Due::More {
                 if stepped >= STEPPED_PER_TICK_MAX {
                     break;
                 }
                 stepped += batch::owing(tx, &subject)?;
             }
+
             timeline::delete(&mut tx.over, kind, time, &subject);
             finish(tx, kind, time, &subject)?;
         }
     }
+
     look_ahead(tx)?;
     audit::forget(tx)?;
     super::files::prune(tx)?;
@@ -135,6 +139,7 @@ fn finish(tx: &mut Tx<'_>, kind: Due, time: LogicalTime, subject: &[u8]) -> Resu
         Due::Rest => batch::rested(tx, time, subject)?,
         Due::More => batch::more(tx, subject)?,
     }
+
     Ok(())
 }
 
@@ -150,15 +155,18 @@ fn expire(
         timeline::delete(&mut tx.over, Due::Acceptance, expires, subject);
         return Ok(0);
     };
+
     let owing = &open.waiting | &open.held;
     let late: Vec<u32> = owing.iter().take(budget).collect();
     let all = late.len() as u64 == owing.len();
     for ordinal in &late {
         job::settle(tx, jid, Ordinal(*ordinal), Progress::Expired)?;
     }
+
     if all {
         timeline::delete(&mut tx.over, Due::Acceptance, expires, subject);
     }
+
     job::close_if_done(tx, jid)?;
     Ok(late.len())
 }

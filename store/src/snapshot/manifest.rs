@@ -76,6 +76,7 @@ impl Manifest {
                 bytes.len()
             )));
         }
+
         let body = match frame::open_of("a snapshot", bytes) {
             Ok(body) => body,
             Err(error @ StoreError::Newer(_)) => return Err(error),
@@ -100,12 +101,14 @@ impl Manifest {
         if self.id != self.name() {
             return Err(refuse("its id does not follow from what it describes".into()));
         }
+
         if self.files.is_empty() || self.files.len() > FILES_MAX {
             return Err(refuse(format!(
                 "it has {} files, it must have 1 to {FILES_MAX}",
                 self.files.len()
             )));
         }
+
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
         for file in &self.files {
             let name = &file.name;
@@ -117,10 +120,12 @@ impl Manifest {
                 return Err(refuse(format!("{name:?} is no name for one of its files")));
             }
         }
+
         let names: BTreeSet<_> = self.files.iter().map(|file| &file.name).collect();
         if names.len() < self.files.len() {
             return Err(refuse("it names a file twice".into()));
         }
+
         Ok(())
     }
 
@@ -165,6 +170,7 @@ mod tests {
             !saltern_wire::encode(&without).windows(5).any(|word| word == b"chain"),
             "an older build reads it"
         );
+
         let with = Manifest { chain: Some([9; 32]), ..without.clone() };
         assert!(Manifest::decode(&with.encode()).is_err(), "the id follows from the hash as well");
         let named = Manifest { id: with.name(), ..with };
@@ -177,9 +183,11 @@ mod tests {
             let refused = Manifest::decode(&manifest(name).encode()).expect_err(name).to_string();
             assert!(refused.contains("is no name for one of its files"), "{refused}");
         }
+
         let renamed = Manifest { id: "../../etc".into(), ..manifest("CURRENT") };
         let refused = Manifest::decode(&renamed.encode()).expect_err("renamed").to_string();
         assert!(refused.contains("its id does not follow from what it describes"), "{refused}");
+
         let mut bent = manifest("CURRENT").encode();
         bent[20] ^= 1;
         assert!(Manifest::decode(&bent).is_err());
@@ -192,6 +200,7 @@ mod tests {
             let made = Manifest { files, ..one.clone() };
             Manifest { id: made.name(), ..made }.encode()
         };
+
         let twice = with([one.files.clone(), one.files.clone()].concat());
         for (bytes, words) in [
             (with(Vec::new()), "it has 0 files, it must have 1 to"),

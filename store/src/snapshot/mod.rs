@@ -128,6 +128,7 @@ impl Snapshots {
             let Some(id) = id_of(&name) else { continue };
             found.push(Snapshot { manifest: load(engine.as_ref(), dir, id, &name)? });
         }
+
         found.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.manifest.applied));
         let shared = Shared {
             engine,
@@ -140,8 +141,10 @@ impl Snapshots {
             exports: AtomicU64::new(0),
             health,
         };
+
         let snapshots = Self { shared: Arc::new(shared) };
         snapshots.engine().remove(&dir.with_file_name(EXPORTS))?;
+
         for (age, snapshot) in found.into_iter().take(KEPT).enumerate() {
             match snapshots.check_lengths(&snapshot.manifest) {
                 Ok(()) => snapshots.shared.kept.lock().push(snapshot),
@@ -149,9 +152,11 @@ impl Snapshots {
                 Err(_) => {}
             }
         }
+
         for left in [MAKING, MAKING_UNDER_WAY] {
             snapshots.engine().remove(&snapshots.path(left))?;
         }
+
         snapshots.tidy(None)?;
         Ok(snapshots)
     }
@@ -167,6 +172,7 @@ impl Snapshots {
         {
             return Ok(current);
         }
+
         let making = self.path(MAKING);
         self.engine().remove(&making)?;
         state.checkpoint(&making)?;
@@ -180,6 +186,7 @@ impl Snapshots {
             let (len, digest) = digest(self.engine(), &making.join(&name))?;
             files.push(FileEntry { name, len, digest });
         }
+
         let manifest = Manifest::new(standing, files);
         self.adopt(&making, manifest)
     }
@@ -220,6 +227,7 @@ impl Snapshots {
     ) -> Result<Vec<u8>, StoreError> {
         let kept = self.shared.kept.lock().iter().find(|kept| kept.manifest.id == id).cloned();
         let refuse = |cause: String| StoreError::Snapshot { id: id.into(), cause };
+
         let kept = kept.ok_or_else(|| refuse("it is gone, a newer one took its place".into()))?;
         let entry = kept.manifest.files.iter().find(|entry| entry.name == file);
         let entry = entry.ok_or_else(|| refuse(format!("it has no file {file:?}")))?;
@@ -243,12 +251,14 @@ impl Snapshots {
     pub fn install(&self, state: &Tables, snapshot: &Snapshot) -> Result<(), StoreError> {
         let Manifest { id, applied, position, membership, chain, .. } = &snapshot.manifest;
         let _held = self.hold(id);
+
         if !self.shared.kept.lock().contains(snapshot) {
             return Err(StoreError::Snapshot {
                 id: id.clone(),
                 cause: "it is gone, a newer one took its place".into(),
             });
         }
+
         let position = position.clone();
         let membership = membership.clone();
         let standing = Position { applied: *applied, position, membership, chain: *chain };
@@ -260,6 +270,7 @@ impl Snapshots {
     fn adopt(&self, dir: &Path, manifest: Manifest) -> Result<Snapshot, StoreError> {
         let naming = self.shared.naming.lock();
         let home = self.path(&manifest.id);
+
         // A leader sends a snapshot again if the answer was lost. The first copy may be in use, and
         // its manifest must never be without files.
         let is_kept = self.shared.kept.lock().iter().any(|kept| kept.manifest == manifest);
@@ -272,6 +283,7 @@ impl Snapshots {
             self.engine().remove(dir)?;
             return Ok(Snapshot { manifest });
         }
+
         self.engine().remove(&home)?;
         fault_point!("snapshot.rename.before", cause => {
             return Err(StoreError::Engine { doing: "naming a snapshot", path: home, cause });
@@ -283,6 +295,7 @@ impl Snapshots {
         let snapshot = Snapshot { manifest };
         let mut kept = self.shared.kept.lock();
         kept.retain(|older| older.manifest.id != snapshot.manifest.id);
+
         // This master's own snapshot may be finished after a newer one has come from the leader.
         let place =
             kept.partition_point(|newer| newer.manifest.applied > snapshot.manifest.applied);
@@ -312,10 +325,12 @@ impl Snapshots {
                         || kept.iter().any(|kept| kept == id)
                 }
             };
+
             if !keep {
                 self.engine().remove(&self.path(&name))?;
             }
         }
+
         Ok(())
     }
 

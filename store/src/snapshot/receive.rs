@@ -39,6 +39,7 @@ impl Receiving {
             engine.remove(&dir)?;
             engine.replace_file(&described, &manifest.encode())?;
         }
+
         engine.make_dir(&dir)?;
         salvage(&snapshots, &manifest, &dir)?;
         snapshots.tidy(Some(&manifest.id))?;
@@ -70,9 +71,11 @@ impl Receiving {
         let entry = self.manifest.files.iter().find(|entry| entry.name == file);
         let entry = entry.ok_or_else(|| self.refuse(format!("it has no file {file:?}")))?;
         let path = self.dir.join(&entry.name);
+
         // A sender that gave up may have left a piece on its way while the next one sends it again.
         let _alone = self.snapshots.shared.writing.lock();
         let here = self.snapshots.engine().file_len(&path)?.unwrap_or(0);
+
         let end = offset.saturating_add(bytes.len() as u64);
         if end > entry.len {
             return Err(self.refuse(format!(
@@ -80,6 +83,7 @@ impl Receiving {
                 entry.len
             )));
         }
+
         if end <= here && !bytes.is_empty() {
             return Ok(());
         }
@@ -88,6 +92,7 @@ impl Receiving {
                 self.refuse(format!("a piece of {file} begins at {offset}, expected {here}"))
             );
         }
+
         self.snapshots.engine().append_file(&path, bytes)
     }
 
@@ -97,6 +102,7 @@ impl Receiving {
         if let Some(piece) = self.missing()?.first() {
             return Err(self.refuse(format!("{} bytes of {} are missing", piece.len, piece.file)));
         }
+
         let engine = self.snapshots.engine();
         for entry in &self.manifest.files {
             let path = self.dir.join(&entry.name);
@@ -110,6 +116,7 @@ impl Receiving {
             }
             engine.sync_file(&path)?;
         }
+
         let described = self.snapshots.path(&format!("{RECEIVING}{}{MANIFEST}", self.manifest.id));
         let snapshot = self.snapshots.adopt(&self.dir, self.manifest.clone())?;
         self.snapshots.engine().remove(&described)?;
@@ -133,12 +140,14 @@ fn salvage(snapshots: &Snapshots, manifest: &Manifest, dir: &Path) -> Result<(),
             lacking.insert((entry.digest, entry.len), entry.name.as_str());
         }
     }
+
     let kept: Vec<Manifest> =
         snapshots.shared.kept.lock().iter().map(|kept| kept.manifest.clone()).collect();
     for other in kept {
         let _held = snapshots.hold(&other.id);
         for entry in &other.files {
             let same = (entry.digest, entry.len);
+
             // One that has gone bad meanwhile would be refused in the end, and be found here again.
             if !lacking.contains_key(&same)
                 || super::check_file(engine, &snapshots.path(&other.id), &other.id, entry).is_err()
@@ -149,14 +158,17 @@ fn salvage(snapshots: &Snapshots, manifest: &Manifest, dir: &Path) -> Result<(),
             engine.clone_file(&snapshots.path(&other.id).join(&entry.name), &dir.join(wanted))?;
         }
     }
+
     for name in engine.list(&snapshots.shared.dir)? {
         let Some(other) = name.strip_suffix(MANIFEST).filter(|id| id.starts_with(RECEIVING)) else {
             continue;
         };
+
         let from = snapshots.path(other);
         if from == dir {
             continue;
         }
+
         // One that cannot be read has nothing that could be told apart.
         let Ok(described) = manifest::load(engine, &snapshots.path(&name)) else { continue };
         for entry in described.files {
@@ -170,5 +182,6 @@ fn salvage(snapshots: &Snapshots, manifest: &Manifest, dir: &Path) -> Result<(),
             }
         }
     }
+
     Ok(())
 }

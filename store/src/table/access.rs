@@ -56,6 +56,7 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<(TokenId, AccessRow)>, StoreEr
         Direction::Forward,
         usize::MAX,
     )?;
+
     let rows = rows.iter().filter(|(key, _)| is_subject(super::subject(key)));
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let id = parse_id(super::subject(key).get(1..).unwrap_or_default())?;

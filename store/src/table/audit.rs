@@ -40,6 +40,7 @@ pub(crate) fn visit(
         if super::subject(key).len() != SUBJECT_BYTES {
             return ControlFlow::Continue(());
         }
+
         match super::decode::<AuditEntry>(Table::Requests, row) {
             Ok(entry) => visit(entry),
             Err(error) => {

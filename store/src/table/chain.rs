@@ -75,6 +75,7 @@ impl Chain {
         if !is_tick && !index.is_multiple_of(CHECK_EVERY) {
             return;
         }
+
         let hash = hash.first_chunk::<8>().map_or(0, |bytes| u64::from_be_bytes(*bytes));
         self.checks.push_back(Check { index, hash });
         while self.checks.len() > CHECKS_MAX {
@@ -87,6 +88,7 @@ impl Chain {
     pub(crate) fn write(&mut self, over: &mut Overlay) {
         let Some(hash) = self.hash else { return };
         meta::put_bytes(over, meta::CHAIN, &hash);
+
         if std::mem::take(&mut self.unwritten) {
             let row: Vec<u8> = self
                 .checks
@@ -108,6 +110,7 @@ pub(crate) fn parse_checks(row: &[u8]) -> Result<VecDeque<Check>, StoreError> {
             format!("they have {} bytes", row.len()),
         ));
     }
+
     let parse = |check: &[u8; CHECK_BYTES]| {
         let number = u128::from_be_bytes(*check);
         Check { index: (number >> 64) as u64, hash: number as u64 }
@@ -149,6 +152,7 @@ impl Trace {
             self.gathered.extend_from_slice(&(field.len() as u64).to_be_bytes());
             self.gathered.extend_from_slice(field);
         }
+
         if self.gathered.len() >= GATHER_BYTES {
             self.hasher.update(&self.gathered);
             self.gathered.clear();
@@ -182,9 +186,11 @@ mod tests {
         assert_eq!(first, hash(&[(b"ab", b"c")], 1));
         assert_ne!(first, hash(&[(b"a", b"bc")], 1), "the same letters, another key");
         assert_ne!(first, hash(&[(b"ab", b"c")], 2), "another entry");
+
         let mut trace = Trace::default();
         trace.put(Table::Mine, b"ab", b"c");
         assert_ne!(first, trace.end(1, &[0; 32]), "another table");
+
         trace.put(Table::Keys, b"ab", b"c");
         assert_ne!(first, trace.end(1, &[1; 32]), "another past");
         let long = vec![7; GATHER_BYTES];

@@ -33,6 +33,7 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
     if !row_key.starts_with(&SHARD) {
         return Err(bad_key(table));
     }
+
     let about = subject(row_key);
     match table {
         Table::Meta => meta::check(about, row),

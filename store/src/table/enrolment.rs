@@ -42,6 +42,7 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<Enrolment>, StoreError> {
         Direction::Forward,
         usize::MAX,
     )?;
+
     let rows = rows.iter().filter(|(key, _)| is_subject(super::subject(key)));
     rows.map(|(_, row)| super::decode(Table::Tokens, row).map(|EnrolmentRow(enrolment)| enrolment))
         .collect()

@@ -62,6 +62,7 @@ impl GrainHistory {
         if time < self.since {
             return None;
         }
+
         let mut grains = current;
         for change in self.changes.into_iter().rev().take_while(|change| change.at > time) {
             for name in &change.added {

@@ -285,6 +285,7 @@ mod tests {
             Accepted, Cancelled, Expired, Failed, Held, Interrupted, Killed, Returned, Skipped,
             Unreachable, Waiting,
         };
+
         let frozen = [
             Waiting,
             Accepted,
@@ -298,9 +299,11 @@ mod tests {
             Skipped,
             Killed,
         ];
+
         for (number, progress) in (0u8..).zip(frozen) {
             assert_eq!((code(progress), decode_progress(number)), (number, Some(progress)));
         }
+
         assert_eq!([11, 12].map(decode_progress), [Some(Progress::Superseded), None]);
     }
 }

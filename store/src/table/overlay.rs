@@ -35,6 +35,7 @@ pub(crate) trait Read {
         if limit == 0 {
             return Ok(rows);
         }
+
         self.visit(table, span, direction, &mut |key, value| {
             rows.push((key.to_vec(), value.to_vec()));
             if rows.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -104,6 +105,7 @@ impl Overlay {
                 batch.delete_range(table, span.start, end);
             }
         }
+
         for (table, rows) in self.rows {
             for (key, value) in rows {
                 match value {
@@ -112,6 +114,7 @@ impl Overlay {
                 }
             }
         }
+
         batch
     }
 
@@ -167,6 +170,7 @@ impl Read for Overlay {
                 Direction::Forward => mine < key,
                 Direction::Backward => mine > key,
             };
+
             while let Some((mine, change)) = own.next_if(|(mine, _)| comes_first(mine)) {
                 if let Some(change) = change {
                     flow = visit(mine, change);
@@ -175,6 +179,7 @@ impl Read for Overlay {
                     }
                 }
             }
+
             let replaced = own.next_if(|(mine, _)| *mine == key);
             flow = match replaced {
                 Some((_, Some(change))) => visit(key, change),
@@ -182,11 +187,14 @@ impl Read for Overlay {
                 None if self.is_cleared(table, key) => ControlFlow::Continue(()),
                 None => visit(key, value),
             };
+
             flow
         })?;
+
         if flow.is_break() {
             return Ok(());
         }
+
         for (mine, change) in own {
             if let Some(change) = change
                 && visit(mine, change).is_break()
@@ -194,6 +202,7 @@ impl Read for Overlay {
                 return Ok(());
             }
         }
+
         Ok(())
     }
 }
@@ -217,6 +226,7 @@ mod tests {
         for key in [1u8, 3, 5, 7, 9] {
             batch.put(Table::Meta, [key], [key]);
         }
+
         kv.write(batch).expect("writes");
         let mut over = Overlay::new(kv.clone(), Horizons::default());
         over.put(Table::Meta, [4][..].into(), [40]);
@@ -230,6 +240,7 @@ mod tests {
         assert_eq!(keys(&over, &Span::between([4], [9]), Direction::Backward), [7, 5, 4]);
         assert_eq!(over.get(Table::Meta, &[7]).expect("memory"), Some(vec![70]));
         assert_eq!(over.get(Table::Meta, &[8]).expect("memory"), None);
+
         let expect =
             over.scan(Table::Meta, &Span::all(), Direction::Forward, usize::MAX).expect("memory");
         kv.write(over.into_batch()).expect("writes");

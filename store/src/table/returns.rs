@@ -86,6 +86,7 @@ pub(crate) fn page(
     if let Some(after) = after {
         span.start = [&*key(jid, after), &[0]].concat();
     }
+
     let rows = read.scan(Table::Returns, &span, Direction::Forward, limit)?;
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         Ok((super::job::ordinal_of(Table::Returns, key)?, super::decode(Table::Returns, row)?))
@@ -104,6 +105,7 @@ pub(crate) fn record(
     let wrong = |cause: &dyn ToString| {
         StoreError::corrupt(format!("the return of {minion} for {jid}"), cause.to_string())
     };
+
     let joined;
     let body = if row.body.is_empty() {
         joined = join(read, jid, ordinal)?;
@@ -111,6 +113,7 @@ pub(crate) fn record(
     } else {
         &row.body
     };
+
     let outcome: Outcome = saltern_wire::decode(body).map_err(|error| wrong(&error))?;
     Ok(ReturnRecord {
         jid,
@@ -139,6 +142,7 @@ pub(crate) fn incomplete(read: &impl Read, jid: JobId) -> Result<RoaringBitmap, 
         let Some((first, _)) = read.scan(Table::Parts, &span, Direction::Forward, 1)?.pop() else {
             return Ok(found);
         };
+
         let ordinal = super::job::ordinal_of(Table::Parts, &first)?;
         if *first == *key(jid, ordinal) {
             found.insert(ordinal.0);
@@ -232,6 +236,7 @@ pub(crate) fn pieces(
 ) -> Result<Vec<(Ordinal, u16, ReturnRow)>, StoreError> {
     let rows =
         read.scan(table, &Span::prefix(super::key(&[&jid.to_bytes()])), Direction::Forward, limit)?;
+
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
         let part = key.last_chunk::<2>().ok_or_else(|| super::bad_key(table))?;
         Ok((

@@ -204,12 +204,14 @@ mod tests {
                 .first()
                 .map(|(time, _)| time.unix_micros())
         };
+
         put(&mut over, Due::Acceptance, at(100), b"late");
         over.horizons.found(Due::Acceptance, at(100));
         over.horizons.found(Due::Token, at(u64::MAX - 1));
         put(&mut over, Due::Acceptance, at(50), b"early");
         put(&mut over, Due::Token, at(70), b"only");
         assert_eq!((first(&over, Due::Acceptance), first(&over, Due::Token)), (Some(50), Some(70)));
+
         delete(&mut over, Due::Acceptance, at(50), b"early");
         assert_eq!(first(&over, Due::Acceptance), Some(100));
         assert_eq!(first(&over, Due::More), None);

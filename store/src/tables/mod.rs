@@ -147,6 +147,7 @@ impl Tables {
         let live = health.noted(Self::open_live(engine.as_ref(), dir))?;
         let newest = Newest::default();
         newest.set(&live.index);
+
         let kv = RwLock::new(Arc::clone(&live.kv));
         Ok(Arc::new(Self {
             engine,
@@ -168,17 +169,20 @@ impl Tables {
         };
         let subdir = dir_name(number);
         let names = engine.list(dir)?;
+
         // Every engine leaves files in a directory that it has opened: without them, the state is
         // gone.
         if number > FIRST && !names.contains(&subdir) {
             return Err(missing(dir, &subdir));
         }
+
         let live = Live::open(engine, dir, number)?;
         for name in names {
             if name.starts_with(DIR) && name != subdir {
                 engine.remove(&dir.join(name))?;
             }
         }
+
         Ok(live)
     }
 
@@ -191,6 +195,7 @@ impl Tables {
         if live.broken || self.health.is_lost() {
             return Err(StoreError::Broken);
         }
+
         // Cleared at the end only: a panic in between leaves the state unusable, too.
         live.broken = true;
         let done = live.apply(items).inspect_err(|error| self.note(error))?;
@@ -217,6 +222,7 @@ impl Tables {
         if self.revision() == before {
             return (before, found);
         }
+
         drop(found);
         let _held = self.advancing.read();
         (self.revision(), read())
@@ -236,6 +242,7 @@ impl Tables {
                 Newer::of(what, format!("a command that this one cannot read ({error})"), known)
             }
         };
+
         let refused = StoreError::from(refused);
         self.note(&refused);
         refused
@@ -304,6 +311,7 @@ impl Tables {
         if planted::is(Planted::SnapshotWithoutRejectedKeys) {
             leave_out_rejected(&self.engine.open_state(&subdir)?)?;
         }
+
         let next = self.health.noted(Live::open(self.engine.as_ref(), &self.dir, number))?;
         let found = next.standing();
         if found != *expected {
@@ -315,6 +323,7 @@ impl Tables {
                 .health
                 .noted(Err(StoreError::corrupt("the snapshot to be installed", cause)));
         }
+
         let _alone = self.swapping.lock();
         let advancing = self.advancing.write();
         let mut live = self.live.write();
@@ -398,6 +407,7 @@ fn leave_out_rejected(kv: &Arc<dyn Kv>) -> Result<(), StoreError> {
     {
         batch.delete(Table::Keys, table::key(&[record.minion.as_str().as_bytes()]));
     }
+
     kv.write(batch)?;
     kv.flush()
 }
@@ -417,12 +427,14 @@ impl Live {
         for item in items {
             done.push(apply_item(&mut tx, item)?);
         }
+
         machine::finish(&mut tx);
         if let Some(membership) = &tx.index.membership
             && items.iter().any(|item| matches!(item.payload, Payload::Membership(_)))
         {
             table::meta::put_bytes(&mut tx.over, table::meta::MEMBERSHIP, membership);
         }
+
         freeing.get_mut().add(tx.freed);
         tx.index.horizons = tx.over.horizons.clone();
         kv.write(tx.over.into_batch())?;
@@ -465,6 +477,7 @@ pub(crate) fn current(engine: &dyn Engine, dir: &Path) -> Result<Option<u64>, St
     if engine.file_len(&path)?.is_none() {
         return Ok(None);
     }
+
     let text = String::from_utf8_lossy(&engine.read_file(&path, 0, 64)?).into_owned();
     let name = text.split_once(' ').map_or("", |(name, _)| name);
     let number = name.strip_prefix(DIR).and_then(|digits| digits.parse().ok());
@@ -508,6 +521,7 @@ pub(crate) fn verify(kv: &dyn Kv) -> Result<u64, StoreError> {
         })?;
         wrong.map_or(Ok(()), Err)?;
     }
+
     Ok(rows)
 }
 
@@ -532,6 +546,7 @@ fn apply_item(tx: &mut Tx<'_>, item: &Item) -> Result<AppliedEntry, StoreError> 
     if tx.index.position.is_some() && item.index != last + 1 {
         return Err(StoreError::Order { last, found: item.index });
     }
+
     let (applied, effects) = match &item.payload {
         Payload::Blank => (Ok(Reply::Done), Vec::new()),
         Payload::Membership(membership) => {
@@ -544,9 +559,11 @@ fn apply_item(tx: &mut Tx<'_>, item: &Item) -> Result<AppliedEntry, StoreError> 
             (applied, tx.effects.split_off(0))
         }
     };
+
     tx.index.chain.advance(item.index, &mut tx.over.trace, item.is_tick());
     tx.index.applied = item.index;
     tx.index.position = Some(item.position.clone());
+
     Ok(AppliedEntry {
         index: item.index,
         revision: LogIndex(item.index),

@@ -53,6 +53,7 @@ impl Tables {
         for table in UNDER_JID {
             kv.compact(table, &span)?;
         }
+
         kv.compact(Table::Timeline, &timeline::span_of_retention())?;
         Ok(true)
     }

@@ -50,6 +50,7 @@ impl Tables {
             if first > last || limit == 0 {
                 return Ok(AuditPiece { entries, upto, head });
             }
+
             let end = if after.is_some() { last } else { first };
             audit::visit(&live.kv, (first, last), direction, &mut |entry| {
                 looked += 1;
@@ -60,9 +61,11 @@ impl Tables {
                 if entries.len() < limit && looked < LOOKED_MAX {
                     return ControlFlow::Continue(());
                 }
+
                 upto = (number != end).then_some(number);
                 ControlFlow::Break(())
             })?;
+
             Ok(AuditPiece { entries, upto, head })
         })
     }

@@ -101,6 +101,7 @@ pub(super) fn stands(
     if let Some(open) = index.open.get(&jid) {
         return Ok(view(open));
     }
+
     let ending = job::end(kv, jid)?.and_then(|end| end.ending);
     let slots = cast::saturating::<u32>(policy.size.of(row.expected.len()));
     let status = JobStatus { paused: false, end_reason: ending };

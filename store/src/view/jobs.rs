@@ -120,6 +120,7 @@ impl Tables {
                     | Progress::Killed => false,
                 };
             }
+
             let batch = batch::stands(&live.kv, &live.index, *jid, &row)?;
             Ok(Some(JobRecord {
                 jid: *jid,
@@ -285,6 +286,7 @@ impl Tables {
             let rows = self.reading(|live| job::newest(&live.kv, before, page))?;
             let Some((last, _)) = rows.last() else { break };
             (before, looked) = (Some(*last), looked + rows.len());
+
             for (jid, row) in rows {
                 found.extend(
                     (&wanted & &row.expected).iter().map(|ordinal| (Ordinal(ordinal), jid)),
@@ -292,6 +294,7 @@ impl Tables {
                 wanted -= row.expected;
             }
         }
+
         Ok(found)
     }
 
@@ -314,6 +317,7 @@ impl Tables {
             let may_accept = open.waiting.contains(ordinal.0) && !open.is_killed();
             may_accept || open.accepted.contains(ordinal.0)
         });
+
         let owed = owed.map(|(jid, open)| Owed {
             jid: *jid,
             accepted: open.accepted.contains(ordinal.0),
@@ -360,6 +364,7 @@ fn record(
             "its number has no name",
         )
     };
+
     let minion = index.names.get(&ordinal).ok_or_else(unnamed)?;
     returns::record(kv, jid, ordinal, minion, row)
 }
@@ -387,6 +392,7 @@ fn summary(
             }
         },
     };
+
     let targeted = cast::saturating::<u32>(row.expected.len());
     let batch = batch::stands(kv, index, jid, &row)?;
     Ok(JobSummary {

@@ -53,6 +53,7 @@ impl Tables {
                     entries.push(entry(minion, function.into(), value, row.stamp));
                 }
             }
+
             entries.sort_unstable_by(|a, b| a.minion.cmp(&b.minion));
             Ok(entries)
         })

@@ -121,6 +121,7 @@ impl Tables {
                 (Err(over), _) => return Err(over.into()),
             }
         }
+
         Ok(found)
     }
 

@@ -71,6 +71,7 @@ fn an_operator_runs_what_its_patterns_name_on_whom_they_name_and_nothing_else() 
             open(&mut world, ci(), 1, "test.ping", &[1, 2]),
             Ok(Reply::Opened { .. })
         ));
+
         denied(open(&mut world, ci(), 2, "cmd.run", &[1]), "may not run cmd.run");
         denied(open(&mut world, ci(), 3, "test.ping", &[1, 3]), "may not reach db1");
         denied(open(&mut world, ci(), 4, "test.ping", &[]), "empty target set");
@@ -98,15 +99,18 @@ fn only_an_actor_that_may_run_a_job_may_hold_and_end_it() {
     let own = jid(&world, 1);
     let other = jid(&world, 2);
     let end = |jid| Command::Job(JobCommand::End { jid, by: "ci".into() });
+
     let kill = |world: &mut World, slot, jid: JobId, ordinals: &[u32]| {
         let mut job = job(world.now, slot, ordinals, 60_000);
         job.function = "saltutil.kill_job".into();
         job.arguments = vec![Value::String(jid.to_string())];
         world.run_as(bearer(1, "ci"), Command::Job(JobCommand::Open { job: sign(&job) }))
     };
+
     denied(world.run_as(bearer(1, "ci"), end(other)), "may not run cmd.run");
     denied(kill(&mut world, 3, other, &[1]), "may not run cmd.run");
     denied(kill(&mut world, 4, own, &[3]), "may not reach db1");
+
     // The same job by the name of the parameter.
     let mut named = job(world.now, 7, &[1], 60_000);
     named.function = "saltutil.kill_job".into();
@@ -127,6 +131,7 @@ fn an_actor_may_send_to_the_mine_only_functions_that_it_may_run() {
     world
         .run_as(root(), create(9, "miner", operator(&["mine.*", "test.*"], &["*"]), 3_600_000))
         .unwrap();
+
     let mut send = |slot, arguments: &[&str], keywords: &[(&str, &str)]| {
         let mut job = job(world.now, slot, &[1], 60_000);
         job.function = "mine.send".into();
@@ -136,6 +141,7 @@ fn an_actor_may_send_to_the_mine_only_functions_that_it_may_run() {
         job.nested = job.invocation().nested();
         world.run_as(bearer(9, "miner"), Command::Job(JobCommand::Open { job: sign(&job) }))
     };
+
     denied(send(1, &["cmd.run", "id"], &[]), "may not run cmd.run");
     denied(send(2, &["x", "id"], &[("mine_function", "cmd.run")]), "may not run cmd.run");
     denied(send(3, &[], &[("name", "cmd.run"), ("cmd", "id")]), "may not run cmd.run");
@@ -149,14 +155,18 @@ fn a_token_that_was_revoked_or_has_ended_does_nothing_from_that_entry_on() {
         let revoke = |number| Command::Access(AccessCommand::Revoke { id: token(number).id });
         denied(world.run_as(bearer(1, "ci"), revoke(2)), "needs the role admin");
         assert_eq!(world.run_as(bearer(3, "ann"), revoke(1)), Ok(Reply::Done));
+
         denied(open(&mut world, bearer(1, "ci"), 1, "test.ping", &[1]), "was revoked");
         assert!(matches!(world.run_as(root(), revoke(1)), Err(CommandError::NotFound(_))));
+
         // Its end counts before a tick has forgotten it.
         world.pass(3_601);
         assert!(world.state.token(token(3).id).is_some());
+
         denied(world.run_as(bearer(3, "ann"), submit("web9")), "has ended");
         world.run(Command::Tick).unwrap();
         assert_eq!(world.state.tokens(), []);
+
         let expect = digest(&world.state);
         world.state.flush().unwrap();
         drop(world);
@@ -172,6 +182,7 @@ fn revoking_a_token_ends_its_jobs_for_minions_that_have_not_accepted_them() {
         for slot in 1..=3 {
             open(&mut world, bearer(1, "ci"), slot, "test.ping", &[1, 2]).unwrap();
         }
+
         let jids = world.state.open_jobs();
         open(&mut world, root(), 4, "test.ping", &[1]).unwrap();
         world.run(take(jids[0], 1)).unwrap();
@@ -184,11 +195,13 @@ fn revoking_a_token_ends_its_jobs_for_minions_that_have_not_accepted_them() {
                 .offers_of(jid)
                 .is_some_and(|offers| offers.groups.is_empty()))
         );
+
         world.run(Command::Tick).unwrap();
         assert_eq!(world.state.open_jobs().len(), 2, "one runs, one is root's");
         let stands =
             |jid| world.state.progress(jid).unwrap().into_iter().map(|(.., progress)| progress);
         assert_eq!(stands(&jids[1]).collect::<Vec<_>>(), [Progress::Killed; 2]);
+
         let expect = digest(&world.state);
         world.state.flush().unwrap();
         drop(world);
@@ -204,10 +217,12 @@ fn one_operator_leaves_places_for_the_jobs_of_others() {
         (1..=10).find_map(|slot| open(&mut world, bearer(1, "ci"), slot, "test.ping", &[1]).err());
     let refused = refused.expect("it does not get all").to_string();
     assert!(refused.starts_with("5 jobs of this token are open"), "{refused}");
+
     open(&mut world, bearer(3, "ann"), 21, "test.ping", &[1]).unwrap();
     for slot in 31..=34 {
         open(&mut world, root(), slot, "test.ping", &[1]).unwrap();
     }
+
     let refused = open(&mut world, root(), 35, "test.ping", &[1]).unwrap_err().to_string();
     assert!(refused.starts_with("10 jobs are open"), "{refused}");
 }
@@ -224,6 +239,7 @@ fn a_signed_out_session_is_known_until_it_would_have_ended() {
         matches!(world.run(sign_out([8; 16], beyond)), Err(CommandError::Invalid(_))),
         "nothing is kept for ever"
     );
+
     let is_out = |world: &World, session| world.state.has_signed_out(&session, end).unwrap();
     assert_eq!((is_out(&world, [7; 16]), is_out(&world, [8; 16])), (true, false));
     world.pass(3601);
@@ -251,6 +267,7 @@ fn tokens_are_bounded_named_once_and_of_a_life_that_ends() {
         let refused = world.run(command).unwrap_err().to_string();
         assert!(refused.contains(words), "{words}: {refused}");
     }
+
     let mut made = 3;
     let refused = loop {
         let number = u64::from(made + 100_u32);
@@ -263,12 +280,15 @@ fn tokens_are_bounded_named_once_and_of_a_life_that_ends() {
             grant: Grant::viewer(),
             ttl_ms: 60_000,
         };
+
         match world.run(Command::Access(create)) {
             Ok(_) => made += 1,
             Err(refused) => break refused,
         }
+
         assert!(made < 2000, "there is no bound");
     };
+
     assert!(matches!(refused, CommandError::Limit(_)), "{refused}");
     assert_eq!(made, 1024);
 }
@@ -281,6 +301,7 @@ fn tokens_and_join_tokens_do_not_meet() {
         world.run(Command::Master(join)).unwrap();
         assert_eq!(world.state.tokens().len(), 3);
         assert!(world.state.token_ends(&[b'a'; 32]).unwrap().is_some());
+
         let names: Vec<_> = world
             .state
             .tokens()
@@ -332,6 +353,7 @@ mod audit {
                 .map(|entry| (entry.actor, entry.role, entry.action, entry.target, entry.outcome))
                 .collect();
             assert_eq!(told.len(), 7, "a tick is not noted: {told:?}");
+
             let (actor, role, action, target, outcome) = &told[3];
             assert_eq!(
                 (actor.as_str(), *role, action.as_str(), outcome.as_str()),
@@ -344,6 +366,7 @@ mod audit {
                 ("key.accept", "web1 (0e5c530194924b8a)")
             );
             assert_eq!((told[6].0.as_str(), told[6].2.as_str()), ("eve", "snapshot.save"));
+
             verify(&world);
             let expect = (digest(&world.state), all(&world));
             world.state.flush().unwrap();
@@ -370,6 +393,7 @@ mod audit {
         world.open(1, &[1]);
         let noted = all(&world).split_off(before);
         assert!(noted.iter().all(|entry| entry.actor == "master 1"), "{noted:?}");
+
         let actions: Vec<_> = noted.iter().map(|entry| entry.action.as_str()).collect();
         assert_eq!(
             actions,
@@ -384,19 +408,23 @@ mod audit {
         for slot in 0..2_000 {
             let _ = open(&mut world, bearer(1, "ci"), slot, "cmd.run", &[1]);
         }
+
         assert_eq!((all(&world).len(), all(&world)[0].action.as_str()), (2_006, "key.accept"));
         verify(&world);
         world.run(set("audit_keep_seconds", json!(60))).unwrap();
         world.pass(50);
         world.run_as(root(), set("job_ttl_ms", json!(1))).unwrap();
         world.pass(20);
+
         // Each tick forgets a bounded piece.
         (0..4).for_each(|_| drop(world.run(Command::Tick).unwrap()));
         assert_eq!(all(&world).len(), 1);
+
         verify(&world);
         world.pass(100);
         world.run(Command::Tick).unwrap();
         assert_eq!(all(&world), []);
+
         verify(&world);
         world.run_as(root(), set("job_ttl_ms", json!(2))).unwrap();
         assert_eq!(all(&world)[0].number, 2_009, "numbers go on");
@@ -415,9 +443,11 @@ mod audit {
                 command: set("job_ttl_ms", json!(7)),
                 actor: Some(root()),
             };
+
             let item = world.entry(saltern_store::Payload::Proposal(std::sync::Arc::new(proposal)));
             world.state.apply(&[item]).unwrap();
         }
+
         assert_eq!(all(&world).len(), 7);
         let page =
             |after, before, limit| world.state.audit(after, before, limit, &|_| true).unwrap();
@@ -426,10 +456,12 @@ mod audit {
         };
         let newest = page(None, None, 6);
         assert_eq!((numbers(&newest), newest.upto), (vec![7, 6, 5, 4, 3, 2], Some(2)));
+
         let rest = page(None, newest.upto, 3);
         assert_eq!((numbers(&rest), rest.upto), (vec![1], None));
         let oldest = page(Some(0), None, 7);
         assert_eq!((numbers(&oldest), oldest.upto), (vec![1, 2, 3, 4, 5, 6, 7], None));
+
         let none = world.state.audit(None, None, 2, &|entry| entry.actor == "absent").unwrap();
         assert_eq!((numbers(&none), none.upto), (vec![], None));
     }

@@ -42,6 +42,7 @@ fn copy(export: &Export, bench: &Bench, name: &str) -> std::sync::Arc<saltern_st
         ControlFlow::Continue(())
     });
     let counts = counts.unwrap().expect("to the end");
+
     let expect = [
         ("keys_accepted", 3),
         ("keys_pending", 1),
@@ -50,9 +51,11 @@ fn copy(export: &Export, bench: &Bench, name: &str) -> std::sync::Arc<saltern_st
         ("returns", 2),
         ("mine_values", 1),
     ];
+
     for (name, count) in expect {
         assert_eq!(counts.get(name), Some(&count), "{name}");
     }
+
     import.finish().unwrap()
 }
 
@@ -67,9 +70,11 @@ fn what_went_out_comes_back_whatever_is_applied_meanwhile() {
         world.enrol(&["web9"]);
         assert_ne!(digest(&world.state), then);
         assert_eq!(export.revision(), at);
+
         let restored = copy(&export, &bench, "restored");
         assert_eq!(digest(&restored), then, "{}", bench.name);
         assert_eq!(restored.position(), Some(format!("1.{}", at.0).into_bytes()));
+
         drop(export);
         assert_eq!(
             bench.engine.list(&bench.dir("export")).unwrap(),
@@ -85,6 +90,7 @@ fn a_row_that_cannot_be_read_does_not_come_in() {
     let mut import = Import::begin(bench.engine.clone(), &bench.dir("restored")).unwrap();
     assert!(import.row("keys", b"x", b"y").is_err());
     assert!(import.row("of the future", b"x", b"y").unwrap_err().to_string().contains("newer"));
+
     import.finish().unwrap();
     assert!(
         Import::begin(bench.engine.clone(), &bench.dir("restored")).is_err(),
@@ -132,6 +138,7 @@ fn a_forced_new_cluster_keeps_what_it_knows_and_leaves_nothing_open() {
     let (mut world, done, open) = lived_in(&bench);
     let fresh = world.state.fresh_master_id();
     assert!(fresh.0 > 1000, "{fresh}");
+
     let masters = [(fresh.0, "gamma")];
     for (wrong, says) in [
         (successor(1, 7, &[], &masters), "above 1"),
@@ -141,6 +148,7 @@ fn a_forced_new_cluster_keeps_what_it_knows_and_leaves_nothing_open() {
         let refused: CommandError = world.run(wrong).unwrap_err();
         assert!(refused.to_string().contains(says), "{refused}");
     }
+
     let applied = world.apply(successor(2, 9, &[cluster()], &masters));
     assert_eq!(applied.applied, Ok(Reply::Done));
     let state = &world.state;
@@ -154,6 +162,7 @@ fn a_forced_new_cluster_keeps_what_it_knows_and_leaves_nothing_open() {
         (state.counts().accepted, state.counts().pending, state.counts().open_jobs),
         (3, 1, 0)
     );
+
     let stands = |jid, ordinal| state.progress_of(jid, Ordinal(ordinal)).unwrap().unwrap().0;
     let all = [1, 2, 3].map(|ordinal| stands(&open, ordinal));
     assert_eq!(all, [Progress::Cancelled, Progress::Cancelled, Progress::Returned]);
@@ -163,9 +172,11 @@ fn a_forced_new_cluster_keeps_what_it_knows_and_leaves_nothing_open() {
         state.masters().unwrap().iter().map(|master| master.master).collect::<Vec<_>>(),
         [fresh]
     );
+
     // An answer that was on its way takes the place of the cancellation.
     world.run(record(2, parts(open, &outcome("two", true)))).unwrap();
     assert_eq!(world.state.progress_of(&open, Ordinal(2)).unwrap().unwrap().0, Progress::Returned);
+
     // Ids that a lost master may have given out are not given again.
     let secret_hash = [6; 32];
     world
@@ -178,6 +189,7 @@ fn a_forced_new_cluster_keeps_what_it_knows_and_leaves_nothing_open() {
     };
     let Ok(Reply::Joined { master }) = world.run(Command::Master(join)) else { panic!("it joins") };
     assert!(master.0 > fresh.0 + 999, "{master}");
+
     // A second forced new cluster needs a higher generation still.
     assert!(world.run(successor(2, 9, &[], &[(master.0, "delta")])).is_err());
     let item = world.item_as(

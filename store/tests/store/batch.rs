@@ -92,6 +92,7 @@ fn turns_come_as_places_become_free() {
         let mut world = begin(&bench);
         let (jid, command) = open_batch(world.now, 1, policy("30%"));
         assert_eq!(released(&world.apply(command)), [1, 2, 3], "{}", bench.name);
+
         let offers = world.state.offers_of(&jid).unwrap();
         assert_eq!(offers.groups.len(), 1);
         assert_eq!(
@@ -107,6 +108,7 @@ fn turns_come_as_places_become_free() {
             "the same answer again frees no place"
         );
         assert_eq!(released(&world.apply(done(jid, 3, false))), [5], "a failure is an answer");
+
         // 1 and 4 do not take it: their places are free when their own turns have passed.
         world.run(take(jid, 5)).unwrap();
         assert_eq!(idle(&mut world, 61), [6, 7]);
@@ -115,16 +117,19 @@ fn turns_come_as_places_become_free() {
             [Expired, Returned, Failed, Expired, Accepted, Waiting, Waiting, Held, Held, Held],
             "5 keeps its place for as long as it is at work"
         );
+
         // A result that comes late counts, and its place is given already.
         assert_eq!(released(&world.apply(done(jid, 1, true))), [0; 0]);
         assert_eq!(released(&world.apply(delete("f"))), [8], "a key that is gone needs no place");
         assert_eq!(standing(&world, jid)[5], Unreachable);
         assert_eq!(released(&world.apply(facts("g", 1, "debian"))), [0; 0]);
+
         let batch = world.state.batch_of(&jid).unwrap();
         assert_eq!((batch.slots, batch.running, batch.held), (3, 3, 2));
         for ordinal in [5, 7, 8, 9, 10] {
             world.run(done(jid, ordinal, true)).unwrap();
         }
+
         let held = world.state.job(&jid).unwrap().unwrap();
         assert!(held.done.is_some() && held.batch.unwrap().policy == policy("30%"), "{held:?}");
         assert_eq!(world.state.batch_of(&jid), None, "it is not open any more");
@@ -139,6 +144,7 @@ fn turns_stand_still_while_the_log_does() {
         let mut world = begin(&bench);
         let jid = open(&mut world, policy("2"));
         assert_eq!(idle(&mut world, 30), [0; 0]);
+
         // Both take it, and no master can write that down for ten minutes.
         world.pass(600);
         assert_eq!(released(&world.apply(Command::Tick)), [0; 0], "{}", bench.name);
@@ -146,6 +152,7 @@ fn turns_stand_still_while_the_log_does() {
             world.state.offers_of(&jid).unwrap().groups[0].0,
             world.now.plus(std::time::Duration::from_secs(50))
         );
+
         world.state.flush().unwrap();
         world.state = {
             drop(world.state);
@@ -153,6 +160,7 @@ fn turns_stand_still_while_the_log_does() {
         };
         world.run(take(jid, 2)).unwrap();
         assert_eq!(idle(&mut world, 59), [0; 0], "a whole turn from now on");
+
         // 1 did not take it after all.
         assert_eq!(idle(&mut world, 2), [3]);
         assert_eq!(standing(&world, jid)[..3], [Expired, Accepted, Waiting]);
@@ -264,6 +272,7 @@ fn a_place_rests_for_as_long_as_was_asked() {
         let mut world = begin(&bench);
         let jid = open(&mut world, BatchPolicy { wait_ms: 10_000, ..policy("2") });
         assert_eq!(released(&world.apply(done(jid, 1, true))), [0; 0]);
+
         world.pass(9);
         world.state.flush().unwrap();
         world.state = {
@@ -276,6 +285,7 @@ fn a_place_rests_for_as_long_as_was_asked() {
             "{}: it is on the disk",
             bench.name
         );
+
         assert_eq!(released(&world.apply(Command::Tick)), [0; 0]);
         world.pass(2);
         assert_eq!(released(&world.apply(Command::Tick)), [3]);
@@ -290,11 +300,13 @@ fn failhard_ends_it_at_the_first_failure_and_says_so_of_every_minion() {
         world.run(take(jid, 1)).unwrap();
         let entry = world.apply(done(jid, 2, false));
         assert_eq!(released(&entry), [0; 0]);
+
         let stands = |effect: &Effect| matches!(effect, Effect::JobStands { stand, by: None, .. } if stand.end_reason == Some(EndReason::Failhard));
         assert!(entry.effects.iter().any(stands), "{entry:?}");
         let mut expect = vec![Accepted, Failed];
         expect.extend([Skipped; 8]);
         assert_eq!(standing(&world, jid), expect, "{}: who has it goes on", bench.name);
+
         world.run(done(jid, 1, true)).unwrap();
         let held = world.state.job(&jid).unwrap().unwrap();
         assert!(held.done.is_some());
@@ -314,6 +326,7 @@ fn a_job_is_paused_resumed_and_ended() {
         world.run(pause(jid, true)).unwrap();
         assert!(world.apply(pause(jid, true)).effects.is_empty(), "it rests already");
         assert_eq!(released(&world.apply(done(jid, 1, true))), [0; 0]);
+
         world.state.flush().unwrap();
         world.state = {
             drop(world.state);
@@ -325,6 +338,7 @@ fn a_job_is_paused_resumed_and_ended() {
             "{}: it is on the disk",
             bench.name
         );
+
         assert_eq!(released(&world.apply(pause(jid, false))), [3, 4]);
         world.run(take(jid, 3)).unwrap();
         world.run(end(jid)).unwrap();
@@ -335,10 +349,12 @@ fn a_job_is_paused_resumed_and_ended() {
         let Err(CommandError::Conflict(_)) = world.run(pause(jid, true)) else {
             panic!("there is nothing to pause")
         };
+
         // It was on its way to 4, which ran it: what it says is what counts.
         world.run(done(jid, 4, true)).unwrap();
         world.run(done(jid, 3, true)).unwrap();
         assert!(world.state.job(&jid).unwrap().unwrap().done.is_some());
+
         let Err(CommandError::Conflict(cause)) = world.run(end(jid)) else { panic!("it is done") };
         assert!(cause.contains("has ended"), "{cause}");
     }
@@ -352,9 +368,11 @@ fn a_job_for_all_at_once_is_ended_but_not_paused() {
     let Err(CommandError::Conflict(cause)) = world.run(pause(jid, true)) else {
         panic!("it is paused")
     };
+
     assert!(cause.contains("job kill"), "{cause}");
     world.run(end(jid)).unwrap();
     assert_eq!(standing(&world, jid), [Accepted, Killed, Killed]);
+
     let unknown = JobId::mint(LogicalTime::from_unix_micros(1), 1);
     assert!(matches!(world.run(end(unknown)), Err(CommandError::NotFound(_))));
 }
@@ -367,6 +385,7 @@ fn a_batch_without_size_or_time_is_refused() {
     let (jid, command) = open_batch(world.now, 1, policy("2"));
     world.run(command).unwrap();
     assert!(world.state.batch_of(&jid).is_some());
+
     for wrong in [
         BatchPolicy { size: BatchSize::Minions(0), ..policy("1") },
         BatchPolicy { size: BatchSize::Share(10_001), ..policy("1") },
@@ -402,6 +421,7 @@ fn many_turns_are_let_come_and_ended_in_bounded_steps() {
     let all: Vec<u32> = (1..=ALL).collect();
     let intent = Job { batched: true, ..job(world.now, 1, &all, WHOLE_MS) };
     let jid = intent.jid;
+
     let mut steps = vec![
         released(&world.apply(Command::Job(JobCommand::OpenBatch {
             job: sign(&intent),
@@ -409,9 +429,11 @@ fn many_turns_are_let_come_and_ended_in_bounded_steps() {
         })))
         .len(),
     ];
+
     for _ in 0..2 {
         steps.push(released(&world.apply(Command::Tick)).len());
     }
+
     assert_eq!(steps, [4096, 4096, 808]);
     let settled = |entry: AppliedEntry| {
         entry
@@ -420,10 +442,12 @@ fn many_turns_are_let_come_and_ended_in_bounded_steps() {
             .filter(|effect| matches!(effect, Effect::Settled { progress: Killed, .. }))
             .count()
     };
+
     let mut steps = vec![settled(world.apply(end(jid)))];
     for _ in 0..2 {
         steps.push(settled(world.apply(Command::Tick)));
     }
+
     assert_eq!(steps, [4096, 4096, 808]);
     assert!(world.state.job(&jid).unwrap().unwrap().done.is_some());
 }
@@ -468,6 +492,7 @@ fn case() -> impl Strategy<Value = (BatchPolicy, Vec<(Step, u64)>)> {
         (1..5u32).prop_map(BatchSize::Minions),
         (1..10_001u32).prop_map(BatchSize::Share)
     ];
+
     let policy = (size, prop_oneof![Just(0), Just(3000u64)], any::<bool>());
     let policy = policy.prop_map(|(size, wait_ms, failhard)| BatchPolicy {
         size,
@@ -498,12 +523,14 @@ fn never_more_than_its_width_and_never_stuck() {
         proptest::test_runner::RngAlgorithm::ChaCha,
     );
     let mut runner = TestRunner::new_with_rng(config, rng);
+
     let law = |(policy, steps): (BatchPolicy, Vec<(Step, u64)>)| {
         let benches = [Bench::memory(), Bench::memory()];
         let mut world = begin(&benches[0]);
         let mut other = begin(&benches[1]);
         let (jid, opening) = open_batch(world.now, 1, policy);
         assert_eq!(world.apply(opening.clone()).effects, other.apply(opening).effects);
+
         let width = policy.size.of(NAMES.len() as u64) as usize;
         for (number, (step, seconds)) in steps.iter().enumerate() {
             for world in [&mut world, &mut other] {
@@ -513,6 +540,7 @@ fn never_more_than_its_width_and_never_stuck() {
                     world.pass(*seconds);
                 }
             }
+
             let one = world.apply(command(step, jid));
             let two = other.apply(command(step, jid));
             assert_eq!(
@@ -520,6 +548,7 @@ fn never_more_than_its_width_and_never_stuck() {
                 (two.applied, two.effects),
                 "a replica that was opened anew does the same"
             );
+
             if number % 7 == 6 {
                 other.state.flush().unwrap();
                 other.state = {
@@ -527,6 +556,7 @@ fn never_more_than_its_width_and_never_stuck() {
                     benches[1].state()
                 };
             }
+
             let all = standing(&world, jid);
             let running =
                 all.iter().filter(|progress| matches!(progress, Waiting | Accepted)).count();
@@ -536,16 +566,19 @@ fn never_more_than_its_width_and_never_stuck() {
                 assert_eq!(running + held, 0);
                 continue;
             };
+
             assert_eq!((batch.running as usize, batch.held as usize), (running, held));
             assert!(
                 running + batch.cooling_down as usize <= width,
                 "a place that rests is taken: {batch:?}"
             );
+
             let goes_on = !batch.status.paused && batch.status.end_reason.is_none();
             assert!(
                 !goes_on || held == 0 || running + batch.cooling_down as usize == width,
                 "a place is idle: {batch:?}"
             );
+
             let offered = world
                 .state
                 .offers_of(&jid)
@@ -566,7 +599,9 @@ fn never_more_than_its_width_and_never_stuck() {
                 assert!(world.state.open_jobs_for(Ordinal(number)).is_empty(), "{number} is held");
             }
         }
+
         assert_eq!(digest(&world.state), digest(&other.state));
+
         // The remaining minions take it in turn, and the job ends.
         let _ = world.run(pause(jid, false));
         for _ in 0..40 {
@@ -578,12 +613,14 @@ fn never_more_than_its_width_and_never_stuck() {
             world.pass(4);
             world.run(Command::Tick).unwrap();
         }
+
         assert!(
             world.state.job(&jid).unwrap().unwrap().done.is_some(),
             "{:?}",
             standing(&world, jid)
         );
     };
+
     let run = |case| {
         law(case);
         Ok(())
@@ -600,6 +637,7 @@ fn a_batch_that_was_ended_is_not_resumed() {
     for command in [command, take(jid, 1), end(jid)] {
         world.run(command).unwrap();
     }
+
     let refused = world.run(pause(jid, false)).unwrap_err().to_string();
     assert!(refused.contains("goes to no further minion"), "{refused}");
 }

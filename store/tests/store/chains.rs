@@ -19,6 +19,7 @@ fn life(world: &mut World) -> Vec<Item> {
         items.push(world.item(submit(&name)));
         items.push(world.item(accept(&name)));
     }
+
     for round in 0..12 {
         world.pass(30);
         let intent = job(world.now, round, &[1, 2, 3], 10_000);
@@ -31,6 +32,7 @@ fn life(world: &mut World) -> Vec<Item> {
         items.push(world.item(Command::Tick));
         items.push(world.entry(Payload::Blank));
     }
+
     items
 }
 
@@ -52,6 +54,7 @@ fn engine_grouping_and_restarts_do_not_show() {
                     state = open();
                 }
             }
+
             let found = (state.checks(), digest(&state));
             assert_eq!(found.0.len(), 12, "one for every tick");
             assert_eq!(*kept.get_or_insert(found.clone()), found, "{} by {group}", bench.name);
@@ -93,6 +96,7 @@ fn a_row_that_no_command_reads_shows_within_one_round_of_the_scrub() {
             for world in &mut worlds {
                 let items = life(world);
                 world.state.apply(&items).unwrap();
+
                 // A request id, so that there is a first answer.
                 let item = world.item_as(
                     Some(saltern_wire::RequestId::from_bytes([4; 16])),
@@ -101,6 +105,7 @@ fn a_row_that_no_command_reads_shows_within_one_round_of_the_scrub() {
                 world.state.apply(&[item]).unwrap();
                 world.state.flush().unwrap();
             }
+
             let [bent, sound] = &mut worlds;
             let health = StoreHealth::new();
             bent.state =
@@ -109,6 +114,7 @@ fn a_row_that_no_command_reads_shows_within_one_round_of_the_scrub() {
             bend(&bench, table, number);
             bent.state =
                 Tables::open(bench.engine.clone(), &bench.dir("state"), health.clone()).unwrap();
+
             let mut differ = false;
             for _ in 0..4 {
                 for world in [&mut *bent, &mut *sound] {
@@ -119,6 +125,7 @@ fn a_row_that_no_command_reads_shows_within_one_round_of_the_scrub() {
                 assert_eq!(newest(bent).index, newest(sound).index);
                 differ |= newest(bent) != newest(sound);
             }
+
             assert!(differ, "{}: a bent row of {} stays unnoticed", bench.name, table.name());
             assert_eq!(health.cause(), None, "its checksums fit: only the others tell");
             bent.state.differs("its hash at entry 9 is another one");
@@ -139,6 +146,7 @@ fn the_hash_travels_with_a_snapshot() {
                 .unwrap();
         let made = sending.create(&from.state).unwrap();
         assert!(made.manifest.chain.is_some());
+
         let receiving =
             Snapshots::open(target.engine.clone(), &target.dir("snapshots"), StoreHealth::new())
                 .unwrap();
@@ -147,13 +155,16 @@ fn the_hash_travels_with_a_snapshot() {
             let bytes = sending.read_chunk(&made.manifest.id, &piece.file, 0, 1 << 24).unwrap();
             incoming.write_chunk(&piece.file, 0, &bytes).unwrap();
         }
+
         let to = target.state();
         receiving.install(&to, &incoming.finish().unwrap()).unwrap();
         assert_eq!(to.checks(), from.state.checks());
+
         let tick = from.item(Command::Tick);
         for state in [&from.state, &to] {
             state.apply(std::slice::from_ref(&tick)).unwrap();
         }
+
         assert_eq!(
             to.checks(),
             from.state.checks(),
@@ -170,12 +181,14 @@ fn the_scrub_comes_round() {
     for number in 0..600 {
         world.run(submit(&format!("web{number:03}"))).unwrap();
     }
+
     let before = digest(&world.state);
     let mut seen = Vec::new();
     for _ in 0..12 {
         world.run(Command::Tick).unwrap();
         seen.push(world.state.checks().last().unwrap().hash);
     }
+
     seen.sort_unstable();
     seen.dedup();
     assert_eq!(seen.len(), 12, "every entry has a hash of its own");

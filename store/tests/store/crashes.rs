@@ -163,6 +163,7 @@ fn receiving_and_installing_survive_a_power_cut_at_every_step() {
         let machine = Machine::new();
         digest(&machine.state(&machine.plain()))
     };
+
     let mut cuts = 0;
     for steps in 0.. {
         let machine = Machine::new();
@@ -174,10 +175,12 @@ fn receiving_and_installing_survive_a_power_cut_at_every_step() {
             assert_eq!(found, new, "what was announced is durable");
             break;
         }
+
         cuts += 1;
         take_over(&machine.plain(), &sending, &manifest).unwrap();
         assert_eq!(digest(&machine.state(&machine.plain())), new, "after {steps} steps");
     }
+
     assert!(cuts > 10, "only {cuts} steps were cut");
 }
 
@@ -204,6 +207,7 @@ fn making_a_snapshot_survives_a_power_cut_at_every_step() {
             .unwrap()
             .current()
             .unwrap();
+
         match second {
             Ok(second) => {
                 assert_eq!(held, second);
@@ -211,7 +215,9 @@ fn making_a_snapshot_survives_a_power_cut_at_every_step() {
             }
             Err(_) => assert!(held == first || held.manifest.applied == 5, "after {steps} steps"),
         }
+
         cuts += 1;
     }
+
     assert!(cuts >= 4, "only {cuts} steps were cut");
 }

@@ -153,6 +153,7 @@ fn an_environment_that_forgets_a_revision_falls_back_with_its_sources() {
         .run(forget(&[(TREE, commit(2)), (TREE, commit(3)), (TreeKind::Pillar, commit(1))]))
         .unwrap();
     assert_eq!(current(&world), first);
+
     world.run(forget(&[(TREE, commit(1))])).unwrap();
     assert_eq!(world.state.environments(), []);
 }
@@ -166,6 +167,7 @@ fn a_push_needs_its_right_and_is_audited_with_both_commits() {
     refused(world.run_as(actor(Role::Operator), command.clone()), "ada");
     world.run_as(actor(Role::Admin), command.clone()).unwrap();
     assert_eq!(current(&world).unwrap().by, "ada");
+
     let (action, target) = world.state.describe(&command);
     assert_eq!(action, "files.force-push");
     assert!(target.ends_with(&format!("commit {} to {}", commit(101), commit(102))), "{target}");
@@ -187,12 +189,14 @@ fn environments_and_their_sources_are_bounded() {
     for number in 0..240 {
         propose(&mut world, named(number)).unwrap();
     }
+
     refused(propose(&mut world, named(240)), "only an admin may add the last 16");
 
     let admin = Actor { name: "root".into(), role: Role::Admin, token: None };
     for number in 240..ENVIRONMENTS_MAX {
         world.run_as(admin.clone(), held_by(&world, 1, named(number))).unwrap();
     }
+
     refused(
         world.run_as(admin, held_by(&world, 1, new)),
         "which is the limit: remove one before you add base",

@@ -19,6 +19,7 @@ fn families() -> Vec<(&'static str, Command)> {
     let jid = JobId::mint(opened, 1);
     let secret_hash = [5; 32];
     assert_eq!(cluster().to_string(), "07".repeat(16), "the fixtures are made from fixed names");
+
     vec![
         ("tick", Command::Tick),
         ("key_submit", submit("web1")),
@@ -87,6 +88,7 @@ fn proposals_of_earlier_versions_are_read() {
         if !path.exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
             std::fs::write(&path, saltern_wire::encode(&proposal)).unwrap();
         }
+
         let frozen =
             std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         assert_eq!(saltern_wire::decode::<Proposal>(&frozen).unwrap(), proposal, "{name}");
@@ -99,6 +101,7 @@ fn populated(bench: &Bench) -> World {
     world.run(bootstrap_at(LEVEL)).unwrap();
     world.enrol(&["web1", "web2"]);
     world.run(submit("web3")).unwrap();
+
     world
         .run(Command::Key(KeyCommand::Submit {
             minion: id("web1"),
@@ -106,12 +109,14 @@ fn populated(bench: &Bench) -> World {
             source: None,
         }))
         .unwrap();
+
     // These would undo or repeat what the others do.
     let later = ["master_found", "master_rejoin", "mine_affirm", "master_refound", "job_deliver"];
     for (_, command) in families().into_iter().filter(|(name, _)| !later.contains(name)) {
         let item = world.item_as(Some(RequestId::from_bytes([world.next as u8; 16])), command);
         world.state.apply(&[item]).unwrap();
     }
+
     world.enrol(&["web1"]);
     let jid = world.open(9, &[2, 3]);
     world.run(take(jid, 2)).unwrap();
@@ -132,6 +137,7 @@ fn a_state_of_an_earlier_version_is_read_and_means_the_same() {
     let world = populated(&made);
     let path = here("fixtures").join("state-1.bin");
     let live = bench.dir("state").join("state-1");
+
     if !path.exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
         let snapshots =
             Snapshots::open(made.engine.clone(), &made.dir("snapshots"), StoreHealth::new())
@@ -141,6 +147,7 @@ fn a_state_of_an_earlier_version_is_read_and_means_the_same() {
         let bytes = snapshots.read_chunk(&made.manifest.id, &file.name, 0, 1 << 24).unwrap();
         std::fs::write(&path, bytes).unwrap();
     }
+
     let frozen = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     bench.engine.append_file(&live.join("tables"), &frozen).unwrap();
     bench.engine.replace_file(&bench.dir("state").join("CURRENT"), &current(1)).unwrap();
@@ -153,6 +160,7 @@ fn a_state_of_an_earlier_version_is_read_and_means_the_same() {
         assert_eq!(state.returns(&jid).unwrap(), world.state.returns(&jid).unwrap());
         assert_eq!(state.progress(&jid).unwrap(), world.state.progress(&jid).unwrap());
     }
+
     // As long as the format is the first one, the same commands make the same bytes.
     assert_eq!(digest(&state), digest(&world.state));
 }

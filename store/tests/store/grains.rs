@@ -32,6 +32,7 @@ fn changed_added_and_removed_grains_are_undone() {
     let bench = Bench::memory();
     let mut world = enrolled(&bench);
     let before_any = world.now;
+
     let reports = [
         json!({"os": "Debian", "tier": "gold"}),
         json!({"os": "Debian", "tier": "gold"}),

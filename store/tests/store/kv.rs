@@ -40,6 +40,7 @@ fn rows_are_read_in_order_within_their_span() {
             "{}",
             bench.name
         );
+
         assert_eq!(keys(&scan(&Span::between("b", "d"), Direction::Forward, 99)), ["b", "c", "ca"]);
         assert_eq!(
             keys(&scan(&Span::between("b", "d"), Direction::Backward, 99)),
@@ -61,6 +62,7 @@ fn long_tables_are_read_whole_in_both_directions() {
         for number in 0..1000u32 {
             batch.put(Table::Returns, number.to_be_bytes(), [1]);
         }
+
         kv.write(batch).unwrap();
         let read = |direction| {
             let rows = kv.scan(Table::Returns, &Span::all(), direction, usize::MAX).unwrap();
@@ -68,6 +70,7 @@ fn long_tables_are_read_whole_in_both_directions() {
                 .map(|(key, _)| u32::from_be_bytes(key.as_slice().try_into().unwrap()))
                 .collect::<Vec<_>>()
         };
+
         assert!(read(Direction::Forward).into_iter().eq(0..1000), "{}", bench.name);
         assert!(read(Direction::Backward).into_iter().eq((0..1000).rev()), "{}", bench.name);
     }
@@ -100,6 +103,7 @@ fn what_was_written_is_there_after_reopening() {
         drop(kv);
         let kv = bench.engine.open_state(&dir).unwrap();
         assert_eq!(kv.get(Table::Jobs, b"a").unwrap(), Some(b"1".to_vec()), "{}", bench.name);
+
         let dir = bench.dir("log");
         let log = bench.engine.open_log(&dir).unwrap();
         put(log.as_ref(), Table::Log, &[("a", "1")]);
@@ -168,9 +172,11 @@ fn files_are_kept_and_removed() {
         assert_eq!(engine.read_file(&dir.join("a/x"), 6, 3).unwrap(), b"wor");
         assert_eq!(engine.read_file(&dir.join("a/x"), 11, 3).unwrap(), b"");
         assert_eq!(engine.read_file(&dir.join("CURRENT"), 0, 99).unwrap(), b"two");
+
         engine.rename(&dir.join("a"), &dir.join("b")).unwrap();
         assert_eq!(engine.file_len(&dir.join("b/x")).unwrap(), Some(11), "{}", bench.name);
         assert_eq!(engine.file_len(&dir.join("a/x")).unwrap(), None);
+
         engine.remove(&dir.join("b")).unwrap();
         engine.remove(&dir.join("b")).unwrap();
         assert_eq!(engine.list(&dir).unwrap(), ["CURRENT"], "{}", bench.name);
@@ -198,9 +204,11 @@ fn a_crash_loses_exactly_what_was_not_durable() {
     disk.append_file(Path::new("m/g"), b"never").unwrap();
     disk.crash();
     assert!(log.get(Table::Log, b"a").is_err(), "a handle from before the crash is dead");
+
     let log = disk.open_log(log_dir).unwrap();
     let rows = log.scan(Table::Log, &Span::all(), Direction::Forward, 99).unwrap();
     assert_eq!(rows, [(b"a".to_vec(), b"1".to_vec()), (b"b".to_vec(), b"1".to_vec())]);
+
     let state = disk.open_state(state_dir).unwrap();
     let rows = state.scan(Table::Jobs, &Span::all(), Direction::Forward, 99).unwrap();
     assert_eq!(rows, [(b"a".to_vec(), b"1".to_vec())]);

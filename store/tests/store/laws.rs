@@ -40,6 +40,7 @@ fn step() -> impl Strategy<Value = Step> {
         Just(OutcomeKind::Interrupted),
         Just(OutcomeKind::Refused)
     ];
+
     prop_oneof![
         2 => (name.clone(), 0..2u8).prop_map(|(name, key)| Step::Submit(name, key)),
         3 => name.clone().prop_map(Step::Accept),
@@ -130,6 +131,7 @@ fn equal_histories_make_equal_bytes_on_both_engines() {
             let second = play(&mut two, step);
             assert_eq!(first.applied, second.applied);
             assert_eq!(first.effects, second.effects);
+
             if number % 20 == 19 {
                 // Reopening in the middle changes nothing: what is in memory is what is on the
                 // disk.
@@ -137,6 +139,7 @@ fn equal_histories_make_equal_bytes_on_both_engines() {
                 two.state = rocks.state();
             }
         }
+
         assert_eq!(digest(&one.state), digest(&two.state));
     });
 }
@@ -156,6 +159,7 @@ fn every_targeted_minion_is_in_exactly_one_state_and_moves_only_forward() {
                     standing.iter().map(|(ordinal, ..)| ordinal.0).eq(&job.expected),
                     "each minion once"
                 );
+
                 let owing = standing.iter().filter(|(.., progress)| owes(*progress)).count();
                 assert_eq!(
                     owing == 0,
@@ -163,6 +167,7 @@ fn every_targeted_minion_is_in_exactly_one_state_and_moves_only_forward() {
                     "done when no minion owes an answer: {standing:?}"
                 );
                 assert_eq!(world.state.open_jobs().contains(&jid(slot)), job.done.is_none());
+
                 for (ordinal, _, progress) in standing {
                     let returned = world.state.return_of(&jid(slot), ordinal).unwrap();
                     assert_eq!(returned.is_some(), has_result(progress), "{progress:?}");
@@ -172,6 +177,7 @@ fn every_targeted_minion_is_in_exactly_one_state_and_moves_only_forward() {
                     now.insert((jid(slot), ordinal), progress);
                 }
             }
+
             for (key, progress) in &now {
                 let was = before.get(key).copied().unwrap_or(Progress::Waiting);
                 assert!(
@@ -179,6 +185,7 @@ fn every_targeted_minion_is_in_exactly_one_state_and_moves_only_forward() {
                     "{key:?}: {was:?} became {progress:?} by {step:?}"
                 );
             }
+
             before = now;
         }
     });
@@ -220,6 +227,7 @@ fn a_return_counts_once_however_often_it_comes() {
                     assert!(counted.insert((record.jid, record.ordinal)), "{record:?} came twice");
                 }
             }
+
             if let Step::Return { slot, ordinal, .. } = step {
                 let held = world.state.return_of(&jid(*slot), Ordinal(*ordinal)).unwrap();
                 let again = play(&mut world, &(step.clone(), 0, None));
@@ -228,6 +236,7 @@ fn a_return_counts_once_however_often_it_comes() {
                 assert!(again.effects.is_empty(), "{again:?}");
                 assert_eq!(world.state.return_of(&jid(*slot), Ordinal(*ordinal)).unwrap(), held);
             }
+
             // A purged job may be opened and answered anew under its old jid, in this test only.
             counted.retain(|(jid, _)| world.state.job(jid).unwrap().is_some());
         }
@@ -248,11 +257,13 @@ fn numbers_are_given_once_and_refusals_leave_nothing() {
                 assert_eq!((counts, keys), (world.state.counts(), world.state.keys()));
                 assert!(done.effects.is_empty());
             }
+
             for (ordinal, minion) in world.state.accepted() {
                 let name = names.entry(ordinal).or_insert_with(|| minion.to_string());
                 assert_eq!(name, minion.as_str());
             }
         }
+
         assert!(
             names.keys().map(|ordinal| ordinal.0).eq(1..=names.len() as u32),
             "dense from 1: {names:?}"

@@ -14,9 +14,11 @@ fn the_level_rises_and_never_falls() {
         let mut world = World::new(&bench);
         world.run(bootstrap_at(LEVEL_NOT_BOOTSTRAPPED)).unwrap();
         assert_eq!(world.state.level(), LEVEL_NOT_BOOTSTRAPPED);
+
         world.run(Command::Level { level: LEVEL }).unwrap();
         world.run(Command::Level { level: LEVEL_NOT_BOOTSTRAPPED }).unwrap();
         assert_eq!(world.state.level(), LEVEL, "{}: an old proposal comes late", bench.name);
+
         world.state.flush().unwrap();
         drop(world);
         assert_eq!(bench.state().level(), LEVEL, "{}", bench.name);
@@ -40,6 +42,7 @@ fn acceptances_and_returns_of_one_entry_mean_what_two_entries_mean() {
         world.enrol(&["web1", "web2"]);
         jids.push(world.open(1, &[1, 2]));
     }
+
     assert_eq!(jids[0], jids[1]);
     let jid = jids[0];
     apart.run(take(jid, 1)).unwrap();
@@ -49,6 +52,7 @@ fn acceptances_and_returns_of_one_entry_mean_what_two_entries_mean() {
         Reply::Recorded(vec![Recorded::Committed])
     );
     assert_eq!(together.state.progress(&jid).unwrap(), apart.state.progress(&jid).unwrap());
+
     // An acceptance beside the answer that it led to.
     together.run(deliver(jid, 1, 1)).unwrap();
     let all = together.state.progress(&jid).unwrap();
@@ -70,6 +74,7 @@ fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
         let item = world.item(Command::Level { level: LEVEL + 1 });
         let refused = world.state.apply(&[item]).unwrap_err();
         assert!(matches!(refused, StoreError::Newer(_)), "{}: {refused}", bench.name);
+
         let said = health.newer().unwrap();
         let expect = format!("feature level {}", LEVEL + 1);
         assert!(
@@ -81,6 +86,7 @@ fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
             (None, None),
             "nothing is wrong with the data"
         );
+
         let tick = world.item(Command::Tick);
         assert!(
             matches!(world.state.apply(&[tick]), Err(StoreError::Broken)),
@@ -99,16 +105,19 @@ fn a_log_of_a_newer_build_is_refused_by_name() {
         let mut kept = entries(1..=3);
         kept[2].text = OF_A_NEWER_BUILD.into();
         assert!(Entry::newer(&kept[2].encode()).is_some());
+
         log.append(kept, Box::new(move |done| sender.send(done).unwrap()));
         durable.recv().unwrap().unwrap();
         drop(log);
         let Err(StoreError::Newer(newer)) = open().map(drop) else {
             panic!("{}: it is opened", bench.name)
         };
+
         assert!(
             newer.what.contains("log entry 3") && newer.needs.contains("format version 9"),
             "{newer}"
         );
+
         let report = saltern_store::check::<Entry>(&*bench.engine, &bench.dir("")).unwrap();
         assert!(report.is_newer() && report.cause().is_none(), "{report:?}");
         assert!(

@@ -49,6 +49,7 @@ fn callbacks_come_in_order_and_what_they_announce_is_there_after_reopening() {
         for number in 0..100 {
             log.append(vec![entry(number * 2), entry(number * 2 + 1)], done(number));
         }
+
         log.save_vote(b"vote 1".to_vec(), done(100));
         log.save_committed(b"150".to_vec());
         log.save_vote(b"vote 2".to_vec(), done(101));
@@ -56,6 +57,7 @@ fn callbacks_come_in_order_and_what_they_announce_is_there_after_reopening() {
         for number in 0..=101 {
             assert_eq!(next(&heard), number);
         }
+
         drop(log);
         let log = open(bench, flush);
         assert_eq!(log.read(.., None).unwrap(), entries(0..=199));
@@ -70,6 +72,7 @@ fn callbacks_come_in_order_and_what_they_announce_is_there_after_reopening() {
 fn appends_that_wait_share_one_sync() {
     let bench = Bench::rocks();
     let log = open(&bench, FlushBy::Thread);
+
     // The first callback holds the thread until everything else is queued.
     let (hold, held) = channel::<()>();
     log.append(vec![entry(1)], Box::new(move |_| held.recv().unwrap_or_default()));
@@ -77,10 +80,12 @@ fn appends_that_wait_share_one_sync() {
     for index in 2..=500 {
         log.append(vec![entry(index)], done(index));
     }
+
     hold.send(()).unwrap();
     for index in 2..=500 {
         assert_eq!(next(&heard), index);
     }
+
     assert!(log.syncs() <= 3, "{} syncs for 500 appends", log.syncs());
 }
 
@@ -91,6 +96,7 @@ fn reads_are_bounded_by_range_and_bytes() {
         let (done, heard) = reports();
         log.append(entries(5..=14), done(0));
         next(&heard);
+
         let check = |log: &Log<Entry>| {
             assert_eq!(log.read(7..9, None).unwrap(), entries(7..=8));
             assert_eq!(log.read(7..=9, None).unwrap(), entries(7..=9));
@@ -100,6 +106,7 @@ fn reads_are_bounded_by_range_and_bytes() {
             assert_eq!(log.read(6.., Some(1)).unwrap(), entries(6..=6), "one entry at least");
             assert_eq!(log.read(6.., Some(70)).unwrap(), entries(6..=8));
         };
+
         check(&log);
         drop(log);
         check(&open(bench, flush));
@@ -127,17 +134,21 @@ fn truncation_removes_the_end_and_other_entries_take_its_place() {
         log.append(entries(1..=10), done(0));
         log.truncate_after(Some(6), done(1));
         assert_eq!(log.last().unwrap(), Some(entry(6)));
+
         let other = Entry { index: 7, text: "of another term".into() };
         log.append(vec![other.clone()], done(2));
         (0..=2).for_each(|number| assert_eq!(next(&heard), number));
         let expect = [entries(1..=6), vec![other]].concat();
         assert_eq!(log.read(.., None).unwrap(), expect);
+
         drop(log);
         let log = open(bench, flush);
         assert_eq!(log.read(.., None).unwrap(), expect);
+
         log.truncate_after(None, done(3));
         assert_eq!(next(&heard), 3);
         assert_eq!(log.last_index(), None);
+
         drop(log);
         assert_eq!(open(bench, flush).last().unwrap(), None);
     });
@@ -153,13 +164,16 @@ fn a_purged_beginning_stays_away_and_its_position_is_kept() {
         log.purge(3, b"position 3".to_vec(), done(2));
         (0..=2).for_each(|number| assert_eq!(next(&heard), number));
         assert_eq!(log.read(.., None).unwrap(), entries(5..=10));
+
         drop(log);
         let log = open(bench, flush);
         assert_eq!(log.read(.., None).unwrap(), entries(5..=10));
         assert_eq!(log.purged().unwrap().position, b"position 4");
+
         // Beyond the end, as after a snapshot was installed: the log goes on behind it.
         log.purge(20, b"position 20".to_vec(), done(3));
         assert_eq!(log.last_index(), None);
+
         log.append(entries(21..=22), done(4));
         (3..=4).for_each(|number| assert_eq!(next(&heard), number));
         drop(log);
@@ -178,6 +192,7 @@ fn entries_beyond_the_tail_come_from_the_disk() {
     for index in 1..=60 {
         log.append(vec![large(index)], done(index));
     }
+
     (1..=60).for_each(|index| assert_eq!(next(&heard), index));
     let all = log.read(.., None).unwrap();
     assert!(all.iter().map(|entry| entry.index).eq(1..=60), "24 MB, the tail keeps 16");
@@ -203,6 +218,7 @@ fn bend(
     } else {
         batch.put(table, key, row)
     }
+
     kv.write(batch).unwrap();
     kv.sync().unwrap();
 }
@@ -227,14 +243,17 @@ fn a_flipped_bit_is_found_when_the_log_is_opened() {
         let (text, error) = reopen().expect("a bent entry");
         assert!(matches!(error, StoreError::Corrupt { .. }), "{}: {text}", bench.name);
         assert!(text.contains("log entry 7"), "{text}");
+
         bend(engine, &dir, Table::Log, 6, flip);
         assert!(reopen().is_none(), "{}: whole again", bench.name);
+
         for (number, name) in ["generation", "vote"].into_iter().enumerate() {
             bend(engine, &dir, Table::LogMeta, number, flip);
             let (text, _) = reopen().expect(name);
             assert!(text.contains(name), "{text}");
             bend(engine, &dir, Table::LogMeta, number, flip);
         }
+
         bend(engine, &dir, Table::Log, 4, Vec::clear);
         let (text, _) = reopen().expect("a hole");
         assert!(text.contains("log entry 5"), "{text}");
@@ -250,11 +269,13 @@ fn a_crash_keeps_what_was_acknowledged() {
     log.append(entries(1..=3), done(0));
     log.save_vote(b"vote".to_vec(), done(1));
     assert_eq!((next(&heard), next(&heard)), (0, 1));
+
     log.save_committed(b"3".to_vec());
     disk.crash();
     let (sender, failed) = channel();
     log.append(vec![entry(4)], Box::new(move |result| sender.send(result.is_err()).unwrap()));
     assert!(failed.recv().unwrap(), "nothing is acknowledged after the crash");
+
     let log = Log::<Entry>::open(&disk, dir, FlushBy::Caller, StoreHealth::new()).unwrap();
     assert_eq!(log.read(.., None).unwrap(), entries(1..=3));
     assert_eq!(log.vote(), Some(b"vote".to_vec()));

@@ -62,9 +62,11 @@ fn a_log_that_is_an_older_copy_is_refused() {
         copy_dir(&dir.join("older"), &dir.join("log"));
         let cause = refused(engine, &dir);
         assert!(cause.contains("older copy"), "{cause}");
+
         // The newest copy is what the mark was written for.
         copy_dir(&dir.join("newest"), &dir.join("log"));
         assert_eq!(open(engine, &dir, flush).unwrap().read(.., None).unwrap(), entries(1..=9));
+
         std::fs::remove_dir_all(dir.join("log")).unwrap();
         assert!(refused(engine, &dir).contains("lost its end"), "no log at all");
     }
@@ -84,8 +86,10 @@ fn a_simulated_disk_that_loses_synced_groups_is_refused() {
         Some(b"vote 2".to_vec()),
         "a crash loses nothing"
     );
+
     disk.put_back(&dir.join("log"), &older);
     assert!(refused(&disk, dir).contains("lost its end"));
+
     // With an older mark the older log looks whole: a data directory must not be restored from a
     // copy.
     disk.put_back(&dir.join("mark"), &older);
@@ -119,6 +123,7 @@ fn a_log_of_the_same_generation_must_say_the_same() {
         drop(log);
         disk
     };
+
     let vote = |vote: &'static [u8]| {
         move |log: &Log<Entry>| synced(|done| log.save_vote(vote.to_vec(), done))
     };
@@ -132,6 +137,7 @@ fn a_log_of_the_same_generation_must_say_the_same() {
         log.put_back(&dir.join("mark"), &one);
         assert!(refused(&log, dir).contains(says));
     }
+
     let four = make(&|log| append(log, 4..=4));
     let log = make(&|log| synced(|done| log.append(vec![other.clone()], done)));
     log.put_back(&dir.join("mark"), &four);
@@ -144,6 +150,7 @@ fn the_mark_follows_truncations_purges_and_what_comes_after_them() {
         for bench in Bench::both() {
             let engine = bench.engine.as_ref();
             let dir = bench.dir("m");
+
             let steps: [&dyn Fn(&Log<Entry>, Done); 8] = [
                 &|log, done| log.append(entries(1..=10), done),
                 &|log, done| log.truncate_after(Some(7), done),
@@ -158,11 +165,13 @@ fn the_mark_follows_truncations_purges_and_what_comes_after_them() {
                 &|log, done| log.purge(20, b"20".to_vec(), done),
                 &|log, done| log.append(entries(21..=22), done),
             ];
+
             for (number, step) in steps.into_iter().enumerate() {
                 let log = open(engine, &dir, flush)
                     .unwrap_or_else(|error| panic!("before step {number}: {error}"));
                 synced(|done| step(&log, done));
             }
+
             assert_eq!(
                 open(engine, &dir, flush).unwrap().read(.., None).unwrap(),
                 entries(21..=22),
@@ -191,6 +200,7 @@ fn one_unreadable_slot_is_repaired_and_two_or_none_are_refused() {
     let mark = dir.join("mark");
     let pristine = std::fs::read(&mark).unwrap();
     assert_eq!(pristine.len(), 8192);
+
     for slot in [0, 1] {
         flip(&mark, slot * 4096 + 20);
         drop(open(engine, &dir, FlushBy::Thread).unwrap());
@@ -198,9 +208,11 @@ fn one_unreadable_slot_is_repaired_and_two_or_none_are_refused() {
         let log = open(engine, &dir, FlushBy::Thread).expect("the first one was written anew");
         assert_eq!(log.read(.., None).unwrap(), entries(1..=5));
     }
+
     flip(&mark, 20);
     flip(&mark, 4096 + 20);
     assert!(refused(engine, &dir).contains("both slots are unreadable"));
+
     std::fs::write(&mark, &pristine[..5000]).unwrap();
     assert!(refused(engine, &dir).contains("5000 bytes"));
     std::fs::remove_file(&mark).unwrap();
@@ -217,6 +229,7 @@ fn a_vote_that_the_mark_has_no_room_for_is_refused() {
     let error = done.recv().unwrap().unwrap_err().to_string();
     assert!(error.contains("1025 bytes"), "{error}");
     assert_eq!(log.vote(), None);
+
     log.save_committed(vec![1; 5000]);
     synced(|done| log.save_vote(vec![1; 1024], done));
 }

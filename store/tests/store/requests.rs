@@ -19,6 +19,7 @@ fn an_id_is_answered_only_for_its_own_caller_and_request() {
         set_ttl(&mut world, "ci", "first", 1000).unwrap();
 
         assert_eq!(set_ttl(&mut world, "ci", "second", 2000), Err(CommandError::RequestIdReused));
+
         // Another master may make a different command of the same request.
         assert_eq!(set_ttl(&mut world, "ci", "first", 3000), Ok(Reply::Done));
         assert_eq!(world.state.settings().job_ttl_ms, 1000);

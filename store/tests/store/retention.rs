@@ -64,6 +64,7 @@ fn answered(world: &mut World, slot: u64) -> JobId {
     let ordinals: Vec<u32> = (1..=MINIONS).collect();
     let intent = job(world.now, slot, &ordinals, 60_000);
     let opening = world.item(Command::Job(JobCommand::Open { job: sign(&intent) }));
+
     // No two alike: what is alike is stored as next to nothing.
     let answer = |number: u32| {
         let word = noise(slot, number);
@@ -110,6 +111,7 @@ fn a_million_returns_come_and_go() {
     let dir = bench.dir("state");
     let newest = answered(&mut world, 0);
     world.state.flush().unwrap();
+
     // The engine's own files of an open and the one before it: they are there at the end as well.
     drop(world.state);
     world.state = bench.state();
@@ -122,6 +124,7 @@ fn a_million_returns_come_and_go() {
         world.pass(1);
         newest = answered(&mut world, slot % 100);
     }
+
     let wrote = now().saturating_sub(begin);
     world.state.flush().unwrap();
     let full = disk_use(&dir);
@@ -152,6 +155,7 @@ fn a_million_returns_come_and_go() {
     let reclaimed = now().saturating_sub(begin);
     let newest = answered(&mut world, 7);
     world.state.flush().unwrap();
+
     let end = disk_use(&dir);
     let read_end = reading(&world.state, &newest);
     if wanted.is_some() {
@@ -173,6 +177,7 @@ fn a_million_returns_come_and_go() {
         });
         println!("{figures}");
     }
+
     assert!(
         end <= start + start / 5,
         "{start} bytes at the start, {full} with the returns, {end} at the end"
@@ -191,18 +196,21 @@ fn a_job_that_is_held_splits_what_is_forgotten_and_stays_whole() {
                 if slot % 5 == 3 { world.open(slot, &[1, 2]) } else { answered(&mut world, slot) };
             jids.push(jid);
         }
+
         let open = jids[3];
         let late = jids[8];
         let accepted =
             vec![(open, Ordinal(1)), (late, Ordinal(1)), (open, Ordinal(2)), (late, Ordinal(2))];
         world.run(Command::Job(JobCommand::Accept { accepted })).unwrap();
         world.pass(23 * 3600);
+
         for ordinal in [1, 2] {
             let part = parts(late, &outcome("late", true)).remove(0);
             world
                 .run(Command::Job(JobCommand::Record { returns: vec![(Ordinal(ordinal), part)] }))
                 .unwrap();
         }
+
         world.pass(2 * 3600);
         world.run(Command::Tick).unwrap();
         let held: Vec<_> =
@@ -214,12 +222,14 @@ fn a_job_that_is_held_splits_what_is_forgotten_and_stays_whole() {
             assert_eq!(world.state.returns(jid).unwrap(), [], "{}", bench.name);
             assert_eq!(world.state.progress(jid).unwrap(), []);
         }
+
         // Forgotten jobs are not due any more, and reclaiming changes nothing that is read.
         let before = world.state.digest().unwrap();
         assert!(world.state.reclaim().unwrap());
         assert!(world.state.reclaim().unwrap(), "what was forgotten since the start");
         assert!(!world.state.reclaim().unwrap(), "nothing is left");
         assert_eq!(world.state.digest().unwrap(), before);
+
         world.pass(24 * 3600);
         world.run(Command::Tick).unwrap();
         let held: Vec<_> =
@@ -245,9 +255,11 @@ fn what_is_due_is_known_to_the_second_and_forgotten_by_the_bucket() {
     let done = world.state.job(&jid).unwrap().unwrap().done.unwrap();
     let late = due.since(done.plus(Duration::from_secs(24 * 3600)));
     assert!(late <= Duration::from_secs(3600), "{late:?}");
+
     world.now = LogicalTime::from_unix_micros(due.unix_micros() - 1_000);
     world.run(Command::Tick).unwrap();
     assert!(world.state.job(&jid).unwrap().is_some(), "it goes too early");
+
     world.now = due;
     world.run(Command::Tick).unwrap();
     assert!(world.state.job(&jid).unwrap().is_none(), "it is due");
@@ -261,7 +273,9 @@ fn the_first_page_of_jobs_costs_the_same_however_many_there_are() {
         world.pass(1);
         world.open(slot % 100, &[1 + u32::try_from(slot % 500).unwrap()]);
     }
+
     world.state.flush().unwrap();
+
     // The best of five of each, in the same moments: a page that read all jobs would take as long
     // as all of them.
     let time = |jobs: usize| {
@@ -273,6 +287,7 @@ fn the_first_page_of_jobs_costs_the_same_however_many_there_are() {
     let page = pages.iter().min();
     let all = all.iter().min();
     assert!(page < all, "the first page took {page:?}, all 5,000 jobs {all:?}");
+
     let before = world.state.jobs(None, 4_900, false).unwrap().last().unwrap().jid;
     assert_eq!(
         world.state.jobs(Some(before), 1_000, false).unwrap().len(),

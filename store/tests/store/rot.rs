@@ -77,6 +77,7 @@ impl Data {
         snapshots.create(&world.state).unwrap();
         log.purge(5, b"position 5".to_vec(), Box::new(|result| result.unwrap()));
         drop((log, world, snapshots));
+
         // What the first opening left in the write-ahead log stands in tables now; what comes next
         // does not yet.
         let Stores { log, state, .. } = open(dir.path()).unwrap();
@@ -91,6 +92,7 @@ impl Data {
         let read = temp_dir();
         copy_tree(dir.path(), read.path());
         let mut truth = Truth::read(open(read.path()).unwrap()).unwrap();
+
         // The next snapshot's newest table is another one each time: it is made at that moment.
         let held = contents(&dir.path().join("state/state-1"));
         truth.tables.retain(|name, digest| held.get(Path::new(name)) == Some(digest));
@@ -112,6 +114,7 @@ impl Truth {
     pub fn read(stores: Stores<Entry>) -> Result<Self, StoreError> {
         let Stores { log, state, snapshots, .. } = stores;
         let digest = state.digest()?;
+
         let mut files = BTreeMap::new();
         if let Some(current) = snapshots.current() {
             for file in &current.manifest.files {
@@ -120,11 +123,13 @@ impl Truth {
                 files.insert(file.name.clone(), bytes);
             }
         }
+
         // The next snapshot is what another master would get: its tables are those of the state.
         let next = state.applied_index() + 1;
         let mut world = World { state, next, now: LogicalTime::from_unix_micros(BEGIN) };
         world.run(Command::Tick).unwrap();
         let made = snapshots.create(&world.state)?.manifest;
+
         let tables = made.files.into_iter().filter(|file| file.name.ends_with(".sst"));
         let tables = tables.map(|file| (file.name, file.digest)).collect();
         let purged = log.purged().map(|purged| purged.index);
@@ -168,6 +173,7 @@ pub fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
             }
         }
     }
+
     all.sort();
     all
 }
@@ -194,6 +200,7 @@ pub fn judge(dir: &Path, truth: &Truth, harm: &str) -> Outcome {
     let before = contents(dir);
     let report = verify(dir);
     assert_eq!(contents(dir), before, "{harm}: the check has changed the directory");
+
     let outcome = match open(dir).map(Truth::read) {
         Ok(Ok(found)) => {
             // Compacted tables have other names: those that have not been are compared.
@@ -214,6 +221,7 @@ pub fn judge(dir: &Path, truth: &Truth, harm: &str) -> Outcome {
             Outcome::Refused
         }
     };
+
     // The check may find more: a master does not read an older snapshot, or a row that is never
     // asked for.
     assert!(outcome == Outcome::Same || !report.is_sound(), "{harm}: the check finds {report:#?}");
@@ -237,6 +245,7 @@ fn whichever_bit_flips_nothing_wrong_is_served() {
     let seed = wish("SALTERN_ROT_SEED", 1) as u64;
     let data = Data::new();
     assert!(verify(data.dir.path()).is_sound());
+
     let mut figures: BTreeMap<(String, Outcome), u32> = BTreeMap::new();
     for (file, len) in files(data.dir.path()).into_iter().filter(|(_, len)| *len > 0) {
         for number in 0..flips.min(len) {
@@ -255,6 +264,7 @@ fn whichever_bit_flips_nothing_wrong_is_served() {
             *figures.entry((dir, outcome)).or_default() += 1;
         }
     }
+
     println!("seed {seed}, {flips} flips a file: {figures:?}");
     for dir in ["log", "state", "snapshots"] {
         let found = |outcome| figures.get(&(dir.to_owned(), outcome)).copied().unwrap_or(0);

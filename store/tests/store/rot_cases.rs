@@ -48,6 +48,7 @@ fn a_bit_of_a_log_entry_in_the_write_ahead_log() {
 #[test]
 fn a_bit_of_a_log_entry_or_vote_in_a_table() {
     let data = Data::new();
+
     // All of it moves into tables when it is opened.
     drop(open(data.dir.path()).unwrap());
     let log = data.dir.path().join("log");
@@ -56,6 +57,7 @@ fn a_bit_of_a_log_entry_or_vote_in_a_table() {
         .filter(|(path, _)| path.to_string_lossy().ends_with(".sst"))
         .collect();
     assert!(tables.len() >= 2, "{tables:?}");
+
     for (table, len) in tables {
         // A table begins with its rows.
         for at in [2, 10, 20] {
@@ -97,6 +99,7 @@ fn a_write_ahead_log_that_was_cut() {
         drop(file);
         assert_eq!(judge(copy.path(), &data.truth, case), Outcome::Refused, "{case}");
     }
+
     let copy = data.copy();
     std::fs::remove_file(copy.path().join(path)).unwrap();
     assert_eq!(judge(copy.path(), &data.truth, "removed"), Outcome::Refused);
@@ -113,6 +116,7 @@ fn a_log_that_is_an_older_copy_of_itself() {
     std::fs::remove_dir_all(data.dir.path().join("log")).unwrap();
     copy_tree(&older.path().join("log"), &data.dir.path().join("log"));
     assert_eq!(judge(data.dir.path(), &truth, "an older log"), Outcome::Refused);
+
     let cause = verify(data.dir.path()).cause().expect("a cause");
     assert!(cause.contains("older copy"), "{cause}");
 }
@@ -129,15 +133,19 @@ fn the_list_of_files_and_its_name() {
             flip(&dir.join(found.unwrap().0), at, 0);
             assert_eq!(judge(copy.path(), &data.truth, name), Outcome::Refused, "{name} of {part}");
         }
+
         let copy = data.copy();
         std::fs::remove_file(copy.path().join(part).join("CURRENT")).unwrap();
         assert_eq!(judge(copy.path(), &data.truth, "no CURRENT"), Outcome::Refused, "{part}");
+
         let tables = |dir: &Path| {
             files(&dir.join(part)).iter().filter(|(path, _)| path.ends_with(".sst")).count()
         };
         assert_eq!(tables(copy.path()), tables(data.dir.path()), "and nothing was removed");
     }
+
     let copy = data.copy();
+
     // `state-1` has become `state-0`.
     flip(&copy.path().join("state/CURRENT"), 6, 0);
     assert_eq!(judge(copy.path(), &data.truth, "the state's CURRENT"), Outcome::Refused);
@@ -165,6 +173,7 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
     world.enrol(&["a", "b"]);
     world.state.flush().unwrap();
     assert_eq!(world.state.applied_index(), 5);
+
     drop(world);
     let put_back = || {
         std::fs::remove_dir_all(dir.path().join("state")).unwrap();
@@ -172,6 +181,7 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
     };
     put_back();
     assert!(verify(dir.path()).is_sound(), "the log has everything behind it");
+
     let Stores { log, state, .. } = open(dir.path()).unwrap();
     assert_eq!(state.applied_index(), 1);
     log.purge(4, b"4".to_vec(), Box::new(|result| result.unwrap()));
@@ -181,6 +191,7 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
         report.cause().is_some_and(|cause| cause.contains("but the log begins behind entry 4")),
         "{report:?}"
     );
+
     let refused = open(dir.path()).err().expect("entries 2 to 4 are nowhere").to_string();
     assert!(refused.contains("there is no snapshot"), "{refused}");
 }
@@ -194,13 +205,16 @@ fn a_bit_of_a_snapshot_on_the_disk_is_not_sent() {
     let (path, len) = largest(&dir, ".sst");
     let name = path.file_name().unwrap().to_string_lossy().into_owned();
     assert!(snapshots.read_chunk(&current.manifest.id, &name, 0, 100).is_ok());
+
     flip(&path, len / 2, 1);
     let refused = snapshots.read_chunk(&current.manifest.id, &name, 0, 100).unwrap_err();
     assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
     assert!(health.cause().is_some_and(|cause| cause.contains(&name)), "and it is noted");
+
     let report = verify(data.dir.path());
     let item = report.items.iter().find(|item| item.name.contains(&current.manifest.id)).unwrap();
     assert_eq!(item.verdict, Verdict::Corrupt, "{item:?}");
+
     let manifest =
         data.dir.path().join("snapshots").join(format!("{}.manifest", current.manifest.id));
     drop(snapshots);
@@ -214,6 +228,7 @@ fn a_bit_of_a_snapshot_on_the_disk_is_not_sent() {
 #[test]
 fn a_bit_of_the_state_does_not_get_into_a_snapshot() {
     let data = Data::new();
+
     // A range of rows that is gone, with its bytes still in a table below: they are checked as
     // well.
     let Stores { state, snapshots, health, .. } = open(data.dir.path()).unwrap();
@@ -222,6 +237,7 @@ fn a_bit_of_the_state_does_not_get_into_a_snapshot() {
         World { state, next, now: LogicalTime::from_unix_micros(crate::world::BEGIN + 1) };
     world.run(Command::Tick).unwrap();
     world.state.flush().unwrap();
+
     let dir = data.dir.path().join("state/state-1");
     for (table, len) in
         files(&dir).into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(".sst"))
@@ -230,15 +246,18 @@ fn a_bit_of_the_state_does_not_get_into_a_snapshot() {
         flip(&path, len / 10, 3);
         let refused = snapshots.create(&world.state).expect_err(&path.display().to_string());
         assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
+
         flip(&path, len / 10, 3);
         world.now = world.now.plus(std::time::Duration::from_secs(1));
         if health.cause().is_some() {
             break;
         }
     }
+
     assert!(health.cause().is_some());
     assert!(world.state.apply(&[]).is_err(), "nothing is applied any more");
     assert!(world.state.jobs(None, 9, false).is_err(), "nothing is served any more");
+
     let offered = snapshots.current().unwrap().manifest.applied;
     assert!(offered < world.state.applied_index(), "the one before it is still the newest");
 }
@@ -246,12 +265,14 @@ fn a_bit_of_the_state_does_not_get_into_a_snapshot() {
 #[test]
 fn a_directory_that_is_open_is_not_checked() {
     const DIR: &str = "SALTERN_TEST_CHECK";
+
     // The lock belongs to a process: a second one looks.
     if let Some(dir) = std::env::var_os(DIR) {
         let error = check::<Entry>(&RocksEngine, Path::new(&dir)).expect_err("it is open");
         assert!(matches!(error, StoreError::Locked { .. }), "{error}");
         return;
     }
+
     let data = Data::new();
     let stores = open(data.dir.path()).unwrap();
     let mut looks = std::process::Command::new(std::env::current_exe().unwrap());
@@ -260,8 +281,10 @@ fn a_directory_that_is_open_is_not_checked() {
         .env(DIR, data.dir.path());
     let output = looks.output().unwrap();
     assert!(output.status.success(), "{output:?}");
+
     drop(stores);
     assert!(verify(data.dir.path()).is_sound());
+
     // And it cannot be opened while it is checked.
     let held = RocksEngine.hold(&data.dir.path().join("log")).unwrap();
     let refused = RocksEngine.hold(&data.dir.path().join("nowhere"));
@@ -279,11 +302,13 @@ fn an_empty_directory_is_sound_and_says_so() {
         "{report:?}"
     );
     assert!(std::fs::read_dir(dir.path()).unwrap().next().is_none(), "and nothing is made in it");
+
     let memory = Arc::new(saltern_store::kv::memory::MemoryEngine::new());
     let at = Path::new("m");
     let stores = Stores::<Entry>::open(memory.clone(), at, FlushBy::Caller).unwrap();
     append(&stores.log, 1..=3);
     assert!(matches!(check::<Entry>(&*memory, at), Err(StoreError::Locked { .. })));
+
     drop(stores);
     assert!(check::<Entry>(&*memory, at).unwrap().is_sound());
 }
@@ -303,10 +328,12 @@ fn a_bit_of_an_old_log_entry_is_found_when_it_is_read_for_a_follower() {
         );
         done.recv().unwrap().unwrap();
     };
+
     (1..=60).for_each(|index| write(&log, index));
     drop((log, health));
     let Stores { log, health, .. } = open(dir.path()).unwrap();
     assert_eq!(log.read(3..=3, None).unwrap()[0].index, 3, "24 MB, the tail keeps 16");
+
     for (table, len) in files(&dir.path().join("log")) {
         if table.to_string_lossy().ends_with(".sst") && len > 100 {
             // In place: the engine holds the file open, and the block of entry 3 in its cache.
@@ -319,9 +346,11 @@ fn a_bit_of_an_old_log_entry_is_found_when_it_is_read_for_a_follower() {
             }
         }
     }
+
     let refused = log.read(1..=20, None).unwrap_err();
     assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
     assert!(health.cause().is_some(), "and noted");
+
     let (sender, done) = channel();
     log.save_vote(b"vote".to_vec(), Box::new(move |result| sender.send(result.is_err()).unwrap()));
     assert!(done.recv().unwrap(), "no vote any more");

@@ -299,6 +299,7 @@ impl Stage {
                 while let Some((id, name)) = args.next_key() {
                     masters.push((id.parse()?, name.into()));
                 }
+
                 let masters: Vec<(u64, &str)> =
                     masters.iter().map(|(id, name)| (*id, name.as_str())).collect();
                 let mut master_list = master_list(generation, version, &masters);
@@ -310,11 +311,13 @@ impl Stage {
                     }
                     master_list = Signed::new(&listed, &ca());
                 }
+
                 if forged {
                     let stranger = saltern_wire::crypto::Identity::from_seed([66; 32]);
                     assert_ne!(stranger.public_key(), ca().public_key());
                     master_list = Signed::new(&master_list.peek()?, &stranger);
                 }
+
                 Command::Master(MasterCommand::MasterList { master_list })
             }
             "set" => {
@@ -324,12 +327,14 @@ impl Stage {
             }
             _ => return Ok(None),
         };
+
         Ok(Some(command))
     }
 
     fn open(&mut self, args: &mut ArgumentConsumer<'_>) -> Fallible<Command> {
         let ttl: u64 = args.take_key("ttl").unwrap_or("60").parse()?;
         let foreign = args.take_key("foreign").is_some();
+
         let batch_policy = match args.take_key("batch") {
             None => None,
             Some(size) => Some(BatchPolicy {
@@ -339,6 +344,7 @@ impl Stage {
                 slot_timeout_ms: ttl * 1000,
             }),
         };
+
         let name = next(args)?;
         let ordinals =
             rest(args).iter().map(|name| self.ordinal(name)).collect::<Fallible<Vec<_>>>()?;
@@ -349,6 +355,7 @@ impl Stage {
         if foreign {
             intent.cluster = saltern_wire::ClusterId::from_bytes([8; 16]);
         }
+
         intent.jid = *self.jobs.entry(name.into()).or_insert(intent.jid);
         let job = sign(&intent);
         Ok(Command::Job(match batch_policy {
@@ -444,6 +451,7 @@ impl Stage {
             }),
             _ => return Err(format!("unknown command {verb}").into()),
         }
+
         Ok(lines.into_iter().fold(String::new(), |out, line| out + &line + "\n"))
     }
 
@@ -453,6 +461,7 @@ impl Stage {
             self.worlds.iter_mut().for_each(|world| world.pass(seconds));
             return Ok(String::new());
         }
+
         if verb == "lead" {
             let seconds: u64 = next(args)?.parse()?;
             let ticks = (0..seconds).map(|_| {
@@ -461,6 +470,7 @@ impl Stage {
             });
             return Ok(ticks.filter(|told| told != "ok: done\n").collect());
         }
+
         let request = args.take_key("request").map(str::parse).transpose()?;
         let answer = match self.command(verb, args)? {
             Some(command) => self.apply(request, &command),

@@ -69,6 +69,7 @@ fn pair_with_key() -> World {
         *ca = whole_key().public_key();
         *master_list = signed_by_key(1, &[(1, "alpha")]);
     }
+
     world.run(found).unwrap();
 
     world
@@ -141,6 +142,7 @@ fn a_master_that_leaves_asks_for_a_new_secret_and_tokens_end_with_the_old_one() 
         assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 1 });
         assert!(world.state.token_ends(&[5; 32]).unwrap().is_some());
         assert_refused(draw(&mut world, 2), "is not wanted as its successor");
+
         draw(&mut world, 1).unwrap();
         assert!(
             matches!(world.run(rotate(2)), Err(CommandError::Conflict(_))),
@@ -168,6 +170,7 @@ fn a_secret_that_was_drawn_before_a_removal_never_comes_into_force() {
         world.run(want(0)).unwrap();
         world.run(want(0)).unwrap();
         assert_eq!(world.state.secrets().unwrap().wanted, 1, "asked twice, it is one");
+
         let drawn_before = draw_as(&world, 1, drawer, signer);
         world.run(drawn_before.clone()).unwrap();
 
@@ -204,6 +207,7 @@ fn a_removed_master_that_still_leads_cannot_choose_the_next_secret() {
 fn a_removed_master_neither_uses_a_join_token_nor_completes_a_join() {
     let mut world = pair(&Bench::memory());
     world.run(join("sleeper")).unwrap();
+
     world
         .run(Command::Master(MasterCommand::Token {
             secret_hash: [5; 32],
@@ -220,6 +224,7 @@ fn a_removed_master_neither_uses_a_join_token_nor_completes_a_join() {
             "the state secret is being changed, which ends every join token",
         );
     }
+
     assert_eq!(world.state.masters().unwrap().len(), 1);
 }
 
@@ -227,12 +232,14 @@ fn a_removed_master_neither_uses_a_join_token_nor_completes_a_join() {
 fn a_removed_master_opens_no_job() {
     let mut world = pair(&Bench::memory());
     world.enrol(&["web1"]);
+
     let open = |world: &mut World, slot: u64| {
         let now = LogicalTime::from_unix_micros(world.state.time().unix_micros() + 100 * slot);
         let mut job = job(now, slot, &[1], 60_000);
         job.master = MasterId(2);
         world.run(Command::Job(JobCommand::Open { job: sign(&job) }))
     };
+
     assert!(matches!(open(&mut world, 1), Ok(Reply::Opened { .. })));
     put(&mut world, 3, &[(1, "alpha")]).unwrap();
     let refused = open(&mut world, 2).unwrap_err().to_string();
@@ -263,6 +270,7 @@ fn a_sharing_is_bound_to_the_commitments_of_its_dealers() {
             "has no commitment that fits the share of the dealer",
         );
     }
+
     assert_refused(
         world.run(share(&sharing(7, &[1], &[1, 2]), &[whole_key()])),
         "the next sharing of the CA's key has the number",
@@ -303,6 +311,7 @@ fn no_master_list_is_planned_by_which_one_master_passes_for_another() {
             .to_string();
         assert!(refused.contains(words), "{refused}");
     };
+
     check(
         |next| next.masters[0].public_key = public_key("beta", 1),
         "joined with another key or name",
@@ -342,6 +351,7 @@ fn a_value_sealed_under_a_former_state_secret_is_refused_and_a_new_value_keeps_i
             readers: readers.cloned(),
         })
     };
+
     let readers = Readers { minions: vec!["db-*".into()], ..Readers::default() };
     for bench in Bench::both() {
         let mut world = pair(&bench);
@@ -351,9 +361,11 @@ fn a_value_sealed_under_a_former_state_secret_is_refused_and_a_new_value_keeps_i
         draw(&mut world, 1).unwrap();
         world.run(rotate(1)).unwrap();
         assert!(matches!(world.run(set(Some(0), None)), Err(CommandError::Conflict(_))));
+
         world.run(set(Some(1), None)).unwrap();
         let held = world.state.sealed_secret("db").unwrap().unwrap();
         assert_eq!((held.value.epoch, &held.record.readers), (1, &readers));
+
         let delete = || Command::Pillar(PillarCommand::DeleteSecret { name: "db".into() });
         assert_eq!(world.run(delete()), Ok(Reply::Done));
         assert!(matches!(world.run(delete()), Err(CommandError::NotFound(_))));

@@ -51,23 +51,28 @@ fn a_snapshot_is_streamed_with_an_interruption_and_installed() {
         assert_eq!(made.manifest.applied, from.state.applied_index());
         assert_eq!(made.manifest.position, from.state.position());
         assert_eq!(sending.create(&from.state).unwrap(), made, "nothing was applied in between");
+
         let frozen = digest(&from.state);
         from.run(Command::Tick).unwrap();
 
         let mut to = filled(&target, 3);
         let receiving = snapshots(&target);
+
         // The manifest travels as bytes.
         let manifest = Manifest::decode(&made.manifest.encode()).unwrap();
         let partial = receiving.receive(manifest.clone()).unwrap();
         assert!(!stream(&sending, &partial, 700, 5), "interrupted");
+
         let came = here(&partial);
         assert!(came > 0);
         assert!(partial.finish().is_err(), "not whole yet");
+
         drop(receiving);
         let receiving = snapshots(&target);
         let rest = receiving.receive(manifest).unwrap();
         assert_eq!(here(&rest), came, "{}: what had come before counts", source.name);
         assert!(stream(&sending, &rest, 100_000, 1000));
+
         let received = rest.finish().unwrap();
         assert_eq!(receiving.current(), Some(received.clone()));
         receiving.install(&to.state, &received).unwrap();
@@ -75,11 +80,13 @@ fn a_snapshot_is_streamed_with_an_interruption_and_installed() {
         assert_eq!(digest(&to.state), frozen, "{}", source.name);
         assert_eq!(to.state.position(), made.manifest.position);
         assert_eq!(to.state.counts().open_jobs, 40);
+
         // It goes on, and is the same after reopening.
         to.next = to.state.applied_index() + 1;
         to.run(Command::Tick).unwrap();
         let after = digest(&to.state);
         assert_eq!(after, digest(&from.state), "{}", source.name);
+
         drop(to);
         assert_eq!(digest(&target.state()), after);
         assert_eq!(snapshots(&target).current(), Some(received));
@@ -99,9 +106,11 @@ fn a_file_that_was_changed_on_the_way_is_received_anew() {
         bytes[50] ^= 1;
         half.write_chunk(&file.name, 0, &bytes).unwrap();
         assert!(stream(&sending, &half, 100_000, 1000));
+
         let refused = half.finish().unwrap_err().to_string();
         assert!(refused.contains(&file.name) && refused.contains("digest"), "{refused}");
         assert_eq!(receiving.current(), None);
+
         let again = receiving.receive(made.manifest.clone()).unwrap();
         assert_eq!(again.missing().unwrap().len(), 1, "only that file");
         assert!(stream(&sending, &again, 100_000, 1000));
@@ -123,6 +132,7 @@ fn pieces_must_fit_where_they_are_said_to_belong() {
     assert!(receiving.write_chunk("../escape", 0, b"x").is_err());
     assert!(receiving.write_chunk(&file.name, 5, b"x").is_err(), "a hole");
     assert!(receiving.write_chunk(&file.name, file.len, b"x").is_err(), "beyond the end");
+
     receiving.write_chunk(&file.name, 0, b"abc").unwrap();
     receiving.write_chunk(&file.name, 0, b"abc").unwrap();
     assert_eq!(receiving.missing().unwrap()[0].offset, 3, "a repeated piece is taken once");
@@ -143,15 +153,18 @@ fn the_snapshot_before_the_current_one_stays_for_slow_receivers_and_older_ones_g
             first.get_or_insert(made);
             world.run(Command::Tick).unwrap();
         }
+
         let names = bench.engine.list(&bench.dir("snapshots")).unwrap();
         let expect: Vec<_> =
             ids[1..].iter().flat_map(|id| [id.clone(), format!("{id}.manifest")]).collect();
         assert_eq!(names, expect, "{}", bench.name);
+
         let first = first.unwrap();
         assert!(matches!(
             snapshots.install(&world.state, &first),
             Err(StoreError::Snapshot { .. })
         ));
+
         let file = &snapshots.current().unwrap().manifest.files[0].name;
         assert!(snapshots.read_chunk(&ids[1], file, 0, 10).is_ok());
         assert!(snapshots.read_chunk(&ids[0], file, 0, 10).is_err());
@@ -189,6 +202,7 @@ fn beginning_to_receive_leaves_a_checkpoint_under_way_alone() {
     target.engine.append_file(&file, b"linked a moment ago").unwrap();
     let _begun = receiving.receive(manifest).unwrap();
     assert!(target.engine.file_len(&file).unwrap().is_some(), "it is the engine's");
+
     drop(receiving);
     drop(snapshots(&target));
     assert_eq!(target.engine.file_len(&file).unwrap(), None, "what a crash left is cleared away");
@@ -202,6 +216,7 @@ fn what_an_interrupted_install_leaves_is_cleared_away() {
         let snapshots = snapshots(&bench);
         let made = snapshots.create(&world.state).unwrap();
         drop(world);
+
         // Copied, not yet current: the old state stands.
         let from = bench.dir("snapshots").join(&made.manifest.id);
         let next = bench.dir("state").join("state-2");
@@ -210,20 +225,24 @@ fn what_an_interrupted_install_leaves_is_cleared_away() {
         assert_eq!(digest(&state), before, "{}", bench.name);
         assert_eq!(bench.engine.list(&bench.dir("state")).unwrap(), ["CURRENT", "state-1"]);
         drop(state);
+
         // Current, the old one not yet removed: the new state stands.
         bench.engine.clone_dir(&from, &next).unwrap();
         bench.engine.replace_file(&bench.dir("state").join("CURRENT"), &current(2)).unwrap();
         let state = bench.state();
         assert_eq!(digest(&state), before, "{}", bench.name);
         assert_eq!(bench.engine.list(&bench.dir("state")).unwrap(), ["CURRENT", "state-2"]);
+
         // A directory without its manifest, and one being made: neither is a snapshot.
         for name in ["making", "00000000000000000009-0000000000000000"] {
             bench.engine.clone_dir(&from, &bench.dir("snapshots").join(name)).unwrap();
         }
+
         let reopened =
             Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new())
                 .unwrap();
         assert_eq!(reopened.current(), Some(made.clone()));
+
         let names = bench.engine.list(&bench.dir("snapshots")).unwrap();
         assert_eq!(
             names,
@@ -249,14 +268,17 @@ fn a_power_cut_after_an_install_leaves_the_installed_state() {
     let half = receiving.receive(made.manifest.clone()).unwrap();
     stream(&sending, &half, 500, 3);
     disk.crash();
+
     // Unsynced pieces are gone, the reception starts with what is there.
     let receiving = dir();
     let half = receiving.receive(made.manifest.clone()).unwrap();
     assert!(stream(&sending, &half, 5000, 1000));
+
     let received: Snapshot = half.finish().unwrap();
     disk.crash();
     let receiving = dir();
     assert_eq!(receiving.current(), Some(received.clone()));
+
     let state = open();
     assert_eq!(state.time(), LogicalTime::ZERO);
     receiving.install(&state, &received).unwrap();
@@ -275,12 +297,14 @@ fn a_snapshot_that_is_being_read_stays_however_many_newer_ones_are_made() {
             world.run(Command::Tick).unwrap();
             snapshots.create(&world.state).unwrap();
         }
+
         let file = &first.files[0].name;
         assert!(
             snapshots.read_chunk(&first.id, file, 0, 10).is_ok(),
             "{}: a slow receiver goes on",
             bench.name
         );
+
         drop(held);
         world.run(Command::Tick).unwrap();
         snapshots.create(&world.state).unwrap();
@@ -314,13 +338,16 @@ fn what_came_of_an_older_snapshot_does_not_travel_again() {
     from.run(Command::Tick).unwrap();
     let second = sending.create(&from.state).unwrap();
     assert_ne!(second.manifest.id, first.id);
+
     let rest = receiving.receive(second.manifest.clone()).unwrap();
     assert_eq!(here(&rest), whole.len + 1000, "tables that both have");
     assert!(stream(&sending, &rest, 100_000, 1000));
+
     let received = rest.finish().unwrap();
     let to = target.state();
     receiving.install(&to, &received).unwrap();
     assert_eq!(digest(&to), digest(&from.state));
+
     let names = target.engine.list(&target.dir("snapshots")).unwrap();
     assert_eq!(names.len(), 2, "nothing is left of the first one: {names:?}");
 
@@ -334,6 +361,7 @@ fn what_came_of_an_older_snapshot_does_not_travel_again() {
         here(&rest),
         third.manifest.bytes()
     );
+
     assert!(stream(&sending, &rest, 100_000, 1000));
     receiving.install(&to, &rest.finish().unwrap()).unwrap();
     assert_eq!(digest(&to), digest(&from.state));
@@ -354,6 +382,7 @@ fn a_snapshot_is_made_while_entries_are_applied_and_stands_between_two_calls() {
         }
         making.join().unwrap()
     });
+
     let first = items[0].index;
     for snapshot in made {
         let at = snapshot.manifest.applied;
@@ -375,9 +404,11 @@ fn an_older_snapshot_that_is_finished_later_does_not_take_the_place_of_a_newer_o
     let manifest = sending.create(&ahead.state).unwrap().manifest;
     let receiving = own.receive(manifest.clone()).unwrap();
     assert!(stream(&sending, &receiving, 1 << 20, 100));
+
     let received = receiving.finish().unwrap();
     own.create(&behind.state).unwrap();
     assert_eq!(own.current().as_ref(), Some(&received));
+
     own.install(&behind.state, &received).unwrap();
     assert_eq!(digest(&behind.state), digest(&ahead.state));
 }
@@ -387,6 +418,7 @@ fn a_snapshot_that_comes_twice_leaves_the_first_copy_in_place() {
     let source = Bench::memory();
     let target = Bench::memory();
     let sending = snapshots(&source);
+
     let own = snapshots(&target);
     let manifest = sending.create(&filled(&source, 1).state).unwrap().manifest;
     let marker = target.dir("snapshots").join(&manifest.id).join("marker");

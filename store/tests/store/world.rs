@@ -99,6 +99,7 @@ impl World {
             command,
             actor: Some(actor),
         };
+
         let item = self.entry(Payload::Proposal(Arc::new(proposal)));
         self.state.apply(&[item]).unwrap().remove(0).applied
     }
@@ -171,6 +172,7 @@ pub fn reject(name: &str) -> Command {
 pub fn facts(name: &str, incarnation: u64, os: &str) -> Command {
     let mut facts = Map::new();
     facts.insert("os".into(), os.into());
+
     Command::Minion(MinionCommand::Facts {
         minion: id(name),
         incarnation,
@@ -290,6 +292,7 @@ fn master(id: u64, name: &str, generation: u64) -> MasterRecord {
         public_key,
         generation,
     };
+
     let at = |port| Address::new("127.0.0.1", port);
     MasterRecord {
         id: MasterId(id),

@@ -66,6 +66,7 @@ async fn forecast_region_losses(api: &Arc<Api>, status: &ClusterStatus) -> Vec<(
             forecasts.push((name.to_owned(), forecast));
         }
     }
+
     forecasts
 }
 
@@ -138,6 +139,7 @@ fn errors(status: &ClusterStatus) -> Vec<String> {
     if status.quorum && has_lost_redundancy(status) {
         errors.push("One more failure of a voting master stops writes.".to_owned());
     }
+
     errors
 }
 
@@ -169,14 +171,17 @@ fn warnings(status: &ClusterStatus, pending_keys: u64) -> Vec<Markup> {
     if let Some(failure) = status.backup.as_ref().and_then(|backup| backup.failure.as_ref()) {
         warnings.push(html! { "The last scheduled backup failed: " (failure) });
     }
+
     for warning in &status.warnings {
         warnings.push(html! { (warning.subject) ": " (warning.text) "; " (warning.remedy) "." });
     }
+
     if pending_keys > 0 {
         warnings.push(html! {
             a href="/ui/keys" { (plural(pending_keys, "key")) " to be decided" } "."
         });
     }
+
     warnings
 }
 
@@ -251,6 +256,7 @@ fn masters_table(status: &ClusterStatus) -> Markup {
             }
         }
     };
+
     table("Masters", &columns, rows)
 }
 
@@ -261,6 +267,7 @@ fn master_row(member: &MemberStatus) -> Markup {
         "joining" => Tone::Busy,
         _ => Tone::Plain,
     };
+
     let is_draining = matches!(member.state, MasterState::Draining);
 
     html! {

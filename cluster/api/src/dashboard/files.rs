@@ -72,6 +72,7 @@ pub async fn show(
         stream: Some(all_events()),
         body: live_section("files", content),
     };
+
     Ok(page.respond(&api, &viewer))
 }
 
@@ -95,6 +96,7 @@ fn overview(environments: &[EnvironmentRecord], replicas: &Replicas) -> Markup {
             }
         }
     };
+
     let columns = ["Environment", "Revision", "Masters", "~Change", "~By", "~Since"];
     table(&plural(environments.len(), "environment"), &columns, rows)
 }

@@ -43,6 +43,7 @@ impl Document {
                 _ => page.push(character),
             }
         }
+
         Self(page)
     }
 

@@ -62,6 +62,7 @@ pub async fn list(
         active: parameters.active,
         ..job::Page::default()
     };
+
     let answer = job::list(State(Arc::clone(&api)), operator, Query(query), fresh).await?;
     let (freshness, jobs) = Freshness::split(answer);
     let now = freshness.now(&api);
@@ -73,6 +74,7 @@ pub async fn list(
         stream: Some(all_events()),
         body: list_body(&viewer, &jobs, &parameters, now),
     };
+
     Ok(page.respond(&api, &viewer))
 }
 
@@ -144,6 +146,7 @@ fn command_line(job: &JobSummary) -> String {
             None => line.push_str(&argument.to_string()),
         }
     }
+
     for (name, value) in &job.keywords {
         line.push_str(&format!(" {name}={value}"));
     }
@@ -237,6 +240,7 @@ pub async fn show(
         stream: (job.state == JobState::Open).then(|| job_events(job.jid)),
         body: show_body(&viewer, &view, changes.as_ref(), &parameters, now),
     };
+
     Ok(page.respond(&api, &viewer))
 }
 
@@ -451,6 +455,7 @@ pub async fn show_result(
         stream: is_pending.then(|| job_events(jid)),
         body: result_body(&view, &minion, &history),
     };
+
     Ok(page.respond(&api, &viewer))
 }
 
@@ -565,6 +570,7 @@ pub async fn confirm(
         Action::Pause => "Pause the job?",
         Action::Resume => "Resume the job?",
     };
+
     let page = Page {
         title,
         tab: Tab::Jobs,
@@ -572,6 +578,7 @@ pub async fn confirm(
         stream: None,
         body: confirm_body(&viewer, &view.summary, parameters.action, request_id),
     };
+
     Ok(page.respond(&api, &viewer))
 }
 
@@ -593,6 +600,7 @@ fn confirm_body(
         }
         Action::Resume => ("Resume it", "Turns come again, with the same batch size as before."),
     };
+
     let button_class = (action == Action::Kill).then_some("danger");
 
     html! {

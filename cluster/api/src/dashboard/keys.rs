@@ -255,6 +255,7 @@ pub async fn confirm(
         stream: None,
         body: confirm_body(&viewer, decision, &selected, request_id),
     };
+
     Ok(page.respond(&api, &viewer))
 }
 
@@ -274,6 +275,7 @@ pub(super) fn confirm_body(
             }
         }
     };
+
     let button_class = (decision != Decision::Accept).then_some("danger");
 
     html! {
@@ -345,6 +347,7 @@ pub async fn decide(
         let state = State(Arc::clone(&api));
         let operator = Extension(operator.clone());
         let request = RequestName::new(step_name(request_id, index * REQUEST_IDS_PER_KEY));
+
         // The confirmation page showed each key's state, so the user also means decided keys.
         let body = JsonBody(KeyDecision { select, include_decided: true });
 
@@ -427,6 +430,7 @@ pub(super) fn find_selected<'a, 'b>(
         let message = "no key is chosen: go back and tick at least one";
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
+
     if selected.len() > ROWS_MAX {
         let message = format!(
             "more than {ROWS_MAX} keys are chosen: decide about fewer at a time, \
@@ -434,5 +438,6 @@ pub(super) fn find_selected<'a, 'b>(
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
+
     Ok(selected)
 }

@@ -259,6 +259,7 @@ mod tests {
             revision: 9,
             stale_ms: Some(65_000),
         };
+
         let others = [OtherMaster { name: "m-2".into(), address: Address::new("10.0.0.2", 4511) }];
         let page = Page {
             title: "Keys",

@@ -44,6 +44,7 @@ pub(super) fn page(api: &Api, destination: &str, problem: Option<&str>) -> Docum
         stream: None,
         body: body(&api.credentials.name, destination, problem),
     };
+
     // The other masters are not revealed before sign-in.
     page.render(None, &[])
 }
@@ -101,6 +102,7 @@ pub async fn sign_in(
                        or sign in at another one";
         return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
     };
+
     tracing::info!(
         operator = operator.name,
         role = %operator.role,
@@ -148,6 +150,7 @@ pub async fn sign_out(
     if let Some(cookie) = expired_cookie(is_tls) {
         response.headers_mut().insert(header::SET_COOKIE, cookie);
     }
+
     response
 }
 

@@ -51,6 +51,7 @@ pub async fn show(
         let answer = mine::list(State(Arc::clone(&api)), operator, Query(query), fresh).await?;
         Some(Freshness::split(answer))
     };
+
     let (freshness, entries) = search_result.unzip();
 
     let body = body(&parameters, entries.as_deref());

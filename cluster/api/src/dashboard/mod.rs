@@ -222,6 +222,7 @@ async fn replace_json_error(api: &Api, viewer: Option<&Viewer>, response: Respon
         stream: None,
         body: error_body(&error),
     };
+
     // Only a signed-in user may learn the addresses of the other masters.
     let others = viewer.map(|_| layout::other_masters(api)).unwrap_or_default();
     (status, page.render(viewer, &others)).into_response()

@@ -68,6 +68,7 @@ pub async fn show(
     _: Fresh,
 ) -> Result<Response, HttpError> {
     let is_filled_in = !parameters.target.is_empty() && !parameters.function.is_empty();
+
     // The preview's form carries the request id, so submitting it twice starts only one job.
     let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
 
@@ -124,6 +125,7 @@ pub(super) fn form_body(parameters: &Parameters) -> Markup {
     let kinds = TARGET_KINDS.map(|(value, label, _)| (value, label));
     let splits =
         [("lines", "One on each line"), (NO_SPLIT, "All of the text is one, such as a script")];
+
     let arguments = html! {
         textarea name="arguments" id="arguments" rows="4" spellcheck="false"
             aria-describedby="arguments-hint"

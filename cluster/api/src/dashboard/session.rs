@@ -250,6 +250,7 @@ pub async fn require_session(
     if let Some(cookie) = expired_cookie(is_tls) {
         response.headers_mut().insert(header::SET_COOKIE, cookie);
     }
+
     response
 }
 
@@ -284,6 +285,7 @@ pub async fn read_sign_in_form(
     if let Err(error) = check_origin(&parts.headers) {
         return error.into_response();
     }
+
     let form = match read_form(body).await {
         Ok(form) => form,
         Err(error) => return error.into_response(),
@@ -299,6 +301,7 @@ pub async fn read_sign_in_form(
             "The token is empty, or has invalid characters: paste it as it was given.",
         );
     };
+
     parts.headers.insert(header::AUTHORIZATION, authorization);
     parts.extensions.insert(form);
 
@@ -308,6 +311,7 @@ pub async fn read_sign_in_form(
             "This token is not good here: it is mistyped, has expired or was revoked.",
         );
     }
+
     response
 }
 
@@ -432,6 +436,7 @@ async fn read_form(body: Body) -> Result<PostedForm, HttpError> {
             FORM_TIMEOUT.as_secs()
         )));
     };
+
     let Ok(bytes) = read else {
         return Err(invalid(format!(
             "the form is longer than {FORM_BYTES_MAX} bytes, or was cut short: send less"
@@ -454,6 +459,7 @@ async fn read_form(body: Body) -> Result<PostedForm, HttpError> {
             fields.len()
         )));
     }
+
     Ok(PostedForm(fields))
 }
 

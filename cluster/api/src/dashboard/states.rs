@@ -160,6 +160,7 @@ fn state_entry(state: &StateSummary, minions: Option<Markup>) -> Markup {
         StateStatus::WouldChange => Tone::Busy,
         StateStatus::Unchanged | StateStatus::MayRun => Tone::Plain,
     };
+
     let heading = format!("{} {}", state.function, state.name);
 
     html! {

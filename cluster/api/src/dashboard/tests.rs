@@ -50,6 +50,7 @@ fn skeleton(html: &str) -> Vec<String> {
             let Some((index, character)) = characters.next() else {
                 panic!("an element without an end: {rest}");
             };
+
             match character {
                 '"' => {
                     in_value = !in_value;
@@ -65,6 +66,7 @@ fn skeleton(html: &str) -> Vec<String> {
         rest = &rest[end + 1..];
         tags.push(tag);
     }
+
     tags
 }
 
@@ -209,6 +211,7 @@ fn job_view(text: &str) -> JobView {
         master: text.to_owned(),
         duration_ms: 3,
     };
+
     let web = minion("web-1");
     let db = minion("db-1");
 
@@ -270,6 +273,7 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
 
     let minion_list =
         MinionList { minions: vec![minion_view(text)], masters_heard: 1, masters_all: 2 };
+
     let mine_entries = [MineEntry {
         minion: minion("web-1"),
         function: text.to_owned(),
@@ -277,6 +281,7 @@ fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
         stamp: MineStamp::default(),
         readers: None,
     }];
+
     let connections = [
         ConnectionChange { at: NOW, from: Some(text.to_owned()), to: None },
         ConnectionChange { at: NOW, from: None, to: Some(text.to_owned()) },
@@ -465,6 +470,7 @@ fn machines_that_share_a_key_are_selected_separately() {
     let checkboxes: Vec<&str> =
         html.split("<input").filter(|rest| rest.contains("type=\"checkbox\"")).collect();
     assert_eq!(checkboxes.len(), 2, "{html}");
+
     let first_id = attribute_values(checkboxes[0], "id")[0];
     let second_id = attribute_values(checkboxes[1], "id")[0];
     assert_ne!(first_id, second_id, "one label would tick the other's box");

@@ -78,6 +78,7 @@ pub async fn deadline(State(patience): State<Patience>, request: Request, next: 
         Err(refusal) => return refusal.into_response(),
     };
     let client = request.extensions().get::<Client>().cloned().unwrap_or(Client::Unknown);
+
     let reads = request.method() == Method::GET;
     let deadline = patience.clock.monotonic() + within;
     let work = ASKING.scope(Asking::new(client, deadline), next.run(request));
@@ -99,6 +100,7 @@ pub fn late(within: Duration, reads: bool) -> HttpError {
         );
         return HttpError::new(ApiErrorCode::Busy, message);
     }
+
     let message = format!(
         "no answer within {ms} ms: the outcome is unknown, ask again under the same request id"
     );
@@ -135,6 +137,7 @@ mod tests {
                 std::thread::spawn(move || held.is_confirmed()).join().expect("it does not panic")
             })
         };
+
         assert!(served(true).await);
         assert!(!served(false).await);
         assert!(asking().is_none(), "nothing is asked outside of a request");

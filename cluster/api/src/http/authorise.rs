@@ -154,6 +154,7 @@ impl Authenticator {
         if matches!(caller, Some(Caller::Remote { .. })) {
             rates.admit(caller, &operator, self.replica.as_ref().map_or(0, limit))?;
         }
+
         Ok(operator)
     }
 
@@ -171,6 +172,7 @@ impl Authenticator {
             };
             return self.identify(text).await;
         }
+
         match caller {
             Some(Caller::Local { uid }) if uid == 0 || uid == self.own_uid => {
                 Ok(Operator::vouched(user_name(uid)))
@@ -195,6 +197,7 @@ impl Authenticator {
         {
             return Ok(Operator::vouched(BOOTSTRAP_NAME));
         }
+
         let parsed = std::str::from_utf8(text).ok().filter(|text| text.starts_with(TOKEN_PREFIX));
         let token = parsed.and_then(|text| text.parse::<ApiToken>().ok()).ok_or_else(wrong)?;
         self.catch_up(token.id).await;
@@ -254,7 +257,9 @@ impl Authenticator {
         if !fits(&held.public_key) {
             return Err(unknown(id));
         }
+
         let record = held.record;
+
         // The newest of what is known of time: an idle truth stands still, and this master may lag.
         if replica.now().max(replica.tables().time()) >= record.expires {
             let message = format!(
@@ -263,6 +268,7 @@ impl Authenticator {
             );
             return Err(denied(message));
         }
+
         Ok(Operator {
             sight: record.grant.sight(),
             name: record.name,
@@ -392,6 +398,7 @@ mod tests {
             Err(ApiErrorCode::Denied),
             "it does not exist yet"
         );
+
         // This master has not applied it: it asks a majority before it says that there is none.
         masters[1].hold();
         make(&masters[0], Grant::viewer(), 1_000_000);
@@ -401,17 +408,20 @@ mod tests {
             ("ci", Role::Viewer, Some(token().id))
         );
         assert_eq!(authenticator.renew(&who), Ok(who.clone()));
+
         for stays in [who.clone(), Operator::vouched("root")] {
             let ended =
                 tokio::time::timeout(Duration::from_millis(50), authenticator.until_ended(stays))
                     .await;
             assert!(ended.is_err(), "a stream goes on as long as its token is good");
         }
+
         let other = format!("{}0", &text[..text.len() - 1]);
         assert_ne!(other, text);
         for wrong in [other.as_str(), "slt_", &text[1..], &token().id.to_string()] {
             assert_eq!(ask(&authenticator, wrong).await, Err(ApiErrorCode::Denied), "{wrong}");
         }
+
         let forbidden = who.require(Role::Admin).expect_err("it looks");
         assert_eq!(forbidden.0.code, ApiErrorCode::Forbidden);
         assert!(forbidden.0.message.contains("ci has the role viewer"), "{forbidden:?}");

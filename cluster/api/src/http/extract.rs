@@ -20,6 +20,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
             );
             HttpError::new(ApiErrorCode::Invalid, message)
         };
+
         let bytes = axum::body::to_bytes(request.into_body(), API_BODY_BYTES_MAX)
             .await
             .map_err(too_long)?;

@@ -62,6 +62,7 @@ pub async fn bind_unix(path: &Path) -> Result<UnixListener, ListenError> {
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir).map_err(refuse)?;
     }
+
     match std::fs::symlink_metadata(path) {
         Ok(metadata) if !metadata.file_type().is_socket() => {
             return Err(ListenError::NotASocket { path: path.into() });
@@ -81,6 +82,7 @@ pub async fn bind_unix(path: &Path) -> Result<UnixListener, ListenError> {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => return Err(refuse(error)),
     }
+
     let listener = UnixListener::bind(path).map_err(refuse)?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o666)).map_err(refuse)?;
     Ok(listener)

@@ -67,6 +67,7 @@ impl Rates {
         if per_second == 0 {
             return Ok(());
         }
+
         let now = self.clock.monotonic();
         let mut shares = self.shares.lock();
         if shares.per_second != per_second {
@@ -74,6 +75,7 @@ impl Rates {
             // Two seconds' worth at once: what a script does in a burst.
             shares.asked = Buckets::new(per_second, per_second.saturating_mul(2), ASKERS_MAX);
         }
+
         let of_token = operator.token.is_none_or(|id| shares.asked.take(Whose::Token(id), now));
         let who = match of_token {
             false => format!("the token {}", operator.name),
@@ -96,6 +98,7 @@ impl Rates {
         if shares.wrong.take(peer.ip(), self.clock.monotonic()) {
             return refusal;
         }
+
         let message = format!(
             "{} was refused too often: wait for the seconds in Retry-After, \
              and send a token that is good",
@@ -149,12 +152,14 @@ mod tests {
         let rates = Rates::new(hand.clone());
         assert_eq!(asked(&rates, remote(1), &bearer(1)), 20, "two seconds' worth at once");
         assert_eq!(asked(&rates, remote(2), &bearer(1)), 0, "the token's share is used up");
+
         let HttpError(failure) = rates.admit(remote(2), &bearer(1), 10).expect_err("used up");
         assert_eq!(failure.code, ApiErrorCode::Busy);
         assert!(failure.message.contains("the token t1 asks more than 10 times"), "{failure}");
         assert_eq!(asked(&rates, remote(1), &bearer(2)), 0, "the address's is, too");
         assert_eq!(asked(&rates, remote(3), &bearer(3)), 20, "others have theirs");
         assert_eq!(asked(&rates, Some(Caller::Local { uid: 0 }), &bearer(1)), 1000);
+
         hand.0.store(1000, Ordering::Relaxed);
         assert_eq!(asked(&rates, remote(1), &bearer(1)), 10, "it comes back");
         assert!(

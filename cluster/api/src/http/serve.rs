@@ -99,6 +99,7 @@ pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, task
             accepted = listener.accept() => accepted,
             () = context.cancel.cancelled() => return,
         };
+
         match accepted.and_then(|(stream, _)| stream.peer_cred().map(|peer| (stream, peer))) {
             Ok((stream, peer)) => {
                 let client = Client::Local { uid: peer.uid() };
@@ -107,6 +108,7 @@ pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, task
                     _ = stream.try_write(TOO_MANY);
                     continue;
                 };
+
                 let connection = converse(
                     stream,
                     Caller::Local { uid: peer.uid() },
@@ -138,13 +140,16 @@ pub async fn serve_tls(
             accepted = listener.accept() => accepted,
             () = context.cancel.cancelled() => return,
         };
+
         match accepted {
             Ok((stream, peer)) => {
                 let client = client_at(peer);
+
                 // Closed before any cryptography.
                 let Some(place) = context.enter(&client) else { continue };
                 prepare(&stream);
                 congestion.select(&stream);
+
                 let handshake = acceptor.accept(stream);
                 let context = context.clone();
                 let connection = async move {
@@ -168,6 +173,7 @@ pub async fn serve_tls(
                         }
                     }
                 };
+
                 tasks.spawn(holding(place, connection));
             }
             Err(error) => {
@@ -219,15 +225,18 @@ async fn converse<S>(
         if let Some(binding) = binding {
             request.extensions_mut().insert(binding);
         }
+
         request.extensions_mut().insert(asks.clone());
         async move { router.oneshot(request).await }
     });
+
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
         .max_buf_size(HEADER_BYTES_MAX)
         .serve_connection(TokioIo::new(Draining::new(stream)), service);
     tokio::pin!(connection);
+
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         () = cancel.cancelled() => {
@@ -235,6 +244,7 @@ async fn converse<S>(
             tokio::time::timeout(DRAIN_TIMEOUT, connection).await.unwrap_or(Ok(()))
         }
     };
+
     if let Err(error) = ended {
         if stalled(&error) {
             rejections.refuse_of(Reason::ApiSlowReader, &client.to_string());

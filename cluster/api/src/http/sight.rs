@@ -63,6 +63,7 @@ impl Operator {
         if self.sight.is_whole() {
             return Ok(view);
         }
+
         view.minions.retain(|minion| self.sees(minion));
         view.returns.retain(|minion, _| self.sees(minion));
         view.missing.retain(|missing| self.sees(&missing.minion));
@@ -70,6 +71,7 @@ impl Operator {
         if view.minions.is_empty() {
             return Err(self.unseen(&format!("the job {}, which is for others", view.summary.jid)));
         }
+
         let count = |number: usize| cast::saturating::<u32>(number);
         (view.summary.targeted, view.summary.returned) =
             (count(view.minions.len()), count(view.minions.len() - view.missing.len()));
@@ -91,11 +93,13 @@ impl Operator {
         if self.sight.is_whole() {
             return Some(event);
         }
+
         let sees = |value: &Value| {
             let id =
                 value.get("id").unwrap_or(value).as_str().and_then(|id| MinionId::new(id).ok());
             id.is_some_and(|id| self.sees(&id))
         };
+
         let mut named = 0;
         let mut seen = 0;
         for list in LISTS {
@@ -105,10 +109,12 @@ impl Operator {
                 seen += minions.len();
             }
         }
+
         if let Some(id) = event.data.get("id").filter(|id| id.is_string()) {
             named += 1;
             seen += usize::from(sees(id));
         }
+
         let is_notice = event.tag.starts_with("saltern/notice/");
         (!is_notice && (named == 0 || seen > 0)).then_some(event)
     }
@@ -139,12 +145,14 @@ mod tests {
             };
             operator(targets).part_of_event(event).map(|event| event.data)
         };
+
         let web = ["web-*"];
         let moved =
             json!({ "minions": [{ "id": "web-1", "to": "m1" }, { "id": "db-1", "to": "m1" }] });
         let part = json!({ "minions": [{ "id": "web-1", "to": "m1" }] });
         assert_eq!(read(&web, "salt/minion/moved", moved.clone()), Some(part));
         assert_eq!(read(&[], "salt/minion/moved", moved.clone()), Some(moved));
+
         for (tag, data, is_read) in [
             ("salt/job/1/ret/db-1", json!({ "id": "db-1", "return": "secret" }), false),
             ("salt/job/1/ret/web-1", json!({ "id": "web-1", "return": "mine" }), true),

@@ -100,9 +100,11 @@ mod tests {
         draining.write_all(&[0; 1024]).await.expect("room");
         let wrote = draining.write_all(&[0; 1]).await.expect_err("the peer is stalled");
         assert_eq!(wrote.kind(), io::ErrorKind::TimedOut);
+
         drop(draining);
         let mut rest = Vec::new();
         far.read_to_end(&mut rest).await.expect("closed");
+
         let (near, mut slow) = tokio::io::duplex(16);
         let reads = async {
             let mut taken = [0; 16];
@@ -111,6 +113,7 @@ mod tests {
                 slow.read_exact(&mut taken).await.expect("more");
             }
         };
+
         let mut draining = Draining::new(near);
         let (wrote, ()) = tokio::join!(draining.write_all(&[0; 160]), reads);
         wrote.expect("it took something all the time");

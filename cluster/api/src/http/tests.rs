@@ -76,12 +76,14 @@ async fn callers_are_known_by_the_kernel_or_by_the_token() {
             }
         }
     }
+
     let HttpError(failure) =
         authenticator().admit(local(12_345), &none).await.expect_err("neither root nor the master");
     assert!(
         failure.message.contains("may not use this socket: run as root or as user 990"),
         "{failure}"
     );
+
     let without = Authenticator::new(None, OWN_UID);
     assert!(
         without.admit(remote, &bearer("Bearer ")).await.is_err(),
@@ -100,6 +102,7 @@ fn router() -> Router {
                 JsonBody(submit): JsonBody<Submit>| async move {
         format!("{name} {}", submit.function)
     };
+
     let slow = || async {
         tokio::time::sleep(Duration::from_secs(3600)).await;
     };
@@ -147,6 +150,7 @@ async fn every_refusal_has_the_same_body() {
             .body(Body::from(body.to_owned()))
             .expect("a request")
     };
+
     let good = r#"{"target": {"expression": "*"}, "function": "test.ping"}"#;
     let (status, _, body) = ask(as_root(request("POST", "/submit", good))).await;
     assert_eq!((status, body.as_str()), (StatusCode::OK, "root test.ping"));
@@ -194,9 +198,11 @@ async fn every_refusal_has_the_same_body() {
         assert_eq!((answered.as_u16(), failure.code), (status, code), "{failure}");
         assert!(failure.message.contains(words), "{failure}");
     }
+
     let (status, headers, _) = ask(request("POST", "/submit", good)).await;
     assert_eq!(status, StatusCode::UNAUTHORIZED);
     assert_eq!(headers.get(header::WWW_AUTHENTICATE), Some(&HeaderValue::from_static("Bearer")));
+
     let (status, _, body) = ask(request("GET", "/livez", "")).await;
     assert_eq!((status, body.as_str()), (StatusCode::OK, "ok\n"), "needs no token");
 }
@@ -220,6 +226,7 @@ fn the_truth_is_quoted_with_the_code_that_decides_the_exit() {
         let status = refusal.clone().into_response().status();
         assert_eq!(status.as_u16(), code.status(), "{refusal:?}");
     }
+
     assert!(HttpError::from(ProposeError::NoQuorum).0.message.starts_with("no quorum"));
 }
 
@@ -237,6 +244,7 @@ fn readiness_names_what_is_missing() {
         last_log,
         applied,
     };
+
     let room = |free_bytes| DiskSpace {
         master: saltern_wire::MasterId(1),
         name: "m1".into(),
@@ -244,6 +252,7 @@ fn readiness_names_what_is_missing() {
         free_bytes,
         reserve_bytes: 1 << 30,
     };
+
     // Without room for returns they wait on the minions; without room for jobs the master is not
     // ready.
     for (free_bytes, expect) in [(4 << 30, 0), (900 << 20, 0), (300 << 20, 1), (1, 1)] {
@@ -252,6 +261,7 @@ fn readiness_names_what_is_missing() {
             found.iter().filter(|check| check.fault.is_some()).map(|check| check.name).collect();
         assert_eq!(failed, ["disk_space"][..expect], "{free_bytes}");
     }
+
     for (raft, own, expect) in [
         (raft(true, 10, 10), Some(MasterState::Active), vec![]),
         (raft(false, 10, 10), Some(MasterState::Active), vec!["quorum"]),
@@ -274,6 +284,7 @@ async fn a_stale_socket_is_replaced_and_a_live_one_is_not() {
     let first = bind_unix(&path).await.expect("made, with its directory");
     let taken = bind_unix(&path).await.expect_err("it is in use").to_string();
     assert!(taken.contains("another process"), "{taken}");
+
     drop(first);
     assert!(path.exists(), "a dead process leaves its file");
     let second = bind_unix(&path).await.expect("replaced");
@@ -309,6 +320,7 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
         ConnectionContext::new(router, Arc::clone(&rejections), stop.clone()),
         tasks.clone(),
     ));
+
     let mut held = Vec::new();
     let refused = loop {
         let mut stream = UnixStream::connect(&path).await.expect("connected");
@@ -322,6 +334,7 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
         }
         break String::from_utf8_lossy(&answer[..read]).into_owned();
     };
+
     assert_eq!(held.len(), serve::CONNECTIONS_MAX / 2);
     let (head, body) = refused.split_once("\r\n\r\n").expect("a head and a body");
     assert!(
@@ -329,10 +342,12 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
             && head.contains(&format!("content-length: {}", body.len())),
         "{head}"
     );
+
     let body: ApiErrorBody = serde_json::from_str(body).expect(body);
     assert_eq!(body.error.code, ApiErrorCode::Busy);
     assert_eq!(rejections.refused(saltern_consensus::admission::rejections::Reason::ApiClient), 1);
     held.clear();
+
     let freed = async {
         loop {
             let mut stream = UnixStream::connect(&path).await.expect("connected");
@@ -345,6 +360,7 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
+
     tokio::time::timeout(Duration::from_secs(30), freed).await.expect("places come back");
     stop.cancel();
 }
@@ -375,6 +391,7 @@ async fn the_socket_serves_its_own_user_and_stops_when_told() {
     // The idle connection is closed, and nothing is left of the listener's tasks.
     stop.cancel();
     assert_eq!(stream.read(&mut answer).await.expect("closed"), 0);
+
     tasks.close();
     tokio::time::timeout(Duration::from_secs(10), tasks.wait()).await.expect("every task ended");
 }

@@ -69,12 +69,14 @@ pub async fn list(
     if wanted.before.is_some() && wanted.after.is_some() {
         return invalid("`before` goes back and `after` goes on: give one of them".into());
     }
+
     if let Some(action) = wanted.action.as_ref().filter(|action| action.len() > PATTERN_BYTES_MAX) {
         return invalid(format!(
             "the pattern of an action has {} bytes, the limit is {PATTERN_BYTES_MAX}",
             action.len()
         ));
     }
+
     let action = wanted.action.as_deref().map(Glob::new);
     if action.as_ref().is_some_and(|action| action.steps_max(ACTION_BYTES) > PATTERN_STEPS_MAX) {
         return invalid(
@@ -82,6 +84,7 @@ pub async fn list(
                 .into(),
         );
     }
+
     api.read(move |api, state| {
         let now = api.consensus.now().max(state.time());
         let fits = |entry: &AuditEntry| {
@@ -93,6 +96,7 @@ pub async fn list(
                     .is_none_or(|within| now.since(entry.time) <= Duration::from_millis(within))
                 && (!wanted.refused || entry.outcome != DONE)
         };
+
         let piece = state.audit(wanted.after, wanted.before, limit, &fits)?;
         Ok(AuditPage { entries: piece.entries, next: piece.upto, head: piece.head })
     })
@@ -135,6 +139,7 @@ impl Api {
             Ok(Err(refused)) => refused.to_string(),
             Err(error) => error.to_string(),
         };
+
         tracing::warn!(
             operator = operator.name,
             action,

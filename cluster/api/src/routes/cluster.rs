@@ -38,10 +38,12 @@ pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> Answered<ClusterSt
                 "this master has not caught up with its cluster yet: try again, or ask another one";
             return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
         };
+
         let mut raft = api.consensus.status();
         for member in raft.members.iter_mut().filter(|member| silent.contains(&member.id)) {
             (member.reachable, member.round_trip_us) = (false, None);
         }
+
         let newest =
             raft.members.iter().filter_map(|member| member.last_log).chain([raft.last_log]).max();
         let members = master_list
@@ -49,6 +51,7 @@ pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> Answered<ClusterSt
             .iter()
             .map(|record| member(api, &raft, &survey, newest, record))
             .collect();
+
         let counts = state.counts();
         Ok(ClusterStatus {
             cluster: master_list.cluster,
@@ -85,6 +88,7 @@ pub(super) struct Probes {
 pub(super) async fn probe_members(api: &Api) -> Probes {
     // The semaphore is never closed.
     let _place = api.probes.acquire().await;
+
     let members = api.consensus.status().members.into_iter();
     let asked = members.filter(|member| member.reachable && member.id != api.consensus.id()).map(
         |member| async move {
@@ -102,6 +106,7 @@ pub(super) async fn probe_members(api: &Api) -> Probes {
         silent: Vec::new(),
         configured: [(api.consensus.id(), api.configured_settings.clone())].into(),
     };
+
     for (id, answer) in futures::future::join_all(asked).await {
         if let Ok(Response::Probe { configured, .. }) = answer {
             probes.configured.insert(id, configured);
@@ -109,6 +114,7 @@ pub(super) async fn probe_members(api: &Api) -> Probes {
             probes.silent.push(id);
         }
     }
+
     probes
 }
 
@@ -146,6 +152,7 @@ pub async fn join(
             "other machines are joining through this master: try again",
         ));
     };
+
     let granted = match grant::examine_join(&api.consensus, &request).await {
         Ok(applicant) => {
             let name = name.bind_joiner(&api, &request)?;
@@ -162,9 +169,11 @@ pub async fn join(
             Err(refusal)
         }
     };
+
     if granted.is_err() {
         tokio::time::sleep(REFUSED_JOIN_PAUSE).await;
     }
+
     Ok(api.answer(granted?.0))
 }
 
@@ -246,6 +255,7 @@ mod tests {
             version: None,
             level: None,
         };
+
         let quorum = Quorum { fresh: true, contact: true, stale_ms: None, leader: None, term: 1 };
         RaftStatus {
             quorum,

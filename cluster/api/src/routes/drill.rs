@@ -46,12 +46,14 @@ pub async fn ask(
         DrillRequest::Begin { drill: id, title, lease_ms } => {
             require_allowed(&api)?;
             drill.with(|active_faults, now| active_faults.begin(&id, &title, lease_ms, now))?;
+
             tracing::warn!(
                 drill = id,
                 title,
                 operator = operator.name,
                 "this master takes part in a drill"
             );
+
             let name = shared_name(&["begin", &id]);
             api.note_under(Some(name), &operator, "drill.begin", &format!("{title} ({id})"), None)
                 .await;
@@ -68,6 +70,7 @@ pub async fn ask(
             drill.with(|active_faults, now| {
                 active_faults.strike(&id, fault.clone(), peers, duration_ms, now)
             })?;
+
             tracing::warn!(
                 drill = id,
                 fault = fault.name(),
@@ -96,6 +99,7 @@ pub async fn ask(
                 name: "drill_canary".into(),
                 value: json!(value),
             });
+
             // Without an actor: the audit log has room for what people do, and an hour of canary
             // writes would fill it.
             let write = ProposeRequest::control(command).with_id(name).within(api.left());
@@ -104,6 +108,7 @@ pub async fn ask(
             committed = Some(entry.revision);
         }
     }
+
     Ok(api.answer(view(&api, &drill, committed)))
 }
 
@@ -117,6 +122,7 @@ fn require_allowed(api: &Api) -> Result<(), HttpError> {
     if api.consensus.tables().settings().drills_allowed {
         return Ok(());
     }
+
     let message = format!(
         "this cluster allows no drills: `saltern config set {ALLOWS} true`, \
          and false when you are done"
@@ -136,11 +142,13 @@ fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
             return Ok(Vec::new());
         }
     };
+
     let master_list = api.master_list().ok_or_else(|| {
         let message =
             "this master has not caught up with its cluster yet: try again, or ask another one";
         HttpError::new(ApiErrorCode::NoQuorum, message)
     })?;
+
     let find = |name: &String| {
         let found = master_list.masters.iter().find(|master| master.name == *name);
         found.map(|master| master.id).filter(|id| *id != api.consensus.id()).ok_or_else(|| {
@@ -153,6 +161,7 @@ fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
             HttpError::new(ApiErrorCode::NotFound, message)
         })
     };
+
     names.iter().map(find).collect()
 }
 
@@ -162,6 +171,7 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
         Fault::Crash { .. } | Fault::Freeze { .. } | Fault::Restart {} => fault.clone(),
         Fault::Cut { .. } | Fault::Slow { .. } | Fault::Disk { .. } | Fault::Clock { .. } => return,
     };
+
     let api = Arc::clone(api);
     let drill = drill.clone();
     let tasks = api.tasks.clone();
@@ -192,6 +202,7 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
 fn view(api: &Api, drill: &Drill, committed: Option<LogIndex>) -> DrillView {
     let settings = api.consensus.tables().settings();
     let room = api.consensus.space().room();
+
     let left = |until: Duration, now: Duration| cast::millis(until.saturating_sub(now));
     let (lease, faults, owes, reverted_alone) = drill.with(|active_faults, now| {
         active_faults.handle_time(now);
@@ -204,6 +215,7 @@ fn view(api: &Api, drill: &Drill, committed: Option<LogIndex>) -> DrillView {
             fault: suffered.fault.clone(),
             remaining_ms: left(suffered.until, now),
         };
+
         (
             lease,
             active_faults.suffered().iter().map(shown).collect(),
@@ -211,6 +223,7 @@ fn view(api: &Api, drill: &Drill, committed: Option<LogIndex>) -> DrillView {
             active_faults.reverted_alone(),
         )
     });
+
     DrillView {
         allowed: settings.drills_allowed,
         started_us: drill.life(),
@@ -245,6 +258,7 @@ fn digest(api: &Api) -> String {
     if let Some(settings) = settings.as_object_mut() {
         settings.remove("drill_canary");
     }
+
     let master_list =
         api.master_list().map(|master_list| (master_list.generation, master_list.version));
     let text = json!({ "settings": settings, "master_list": master_list }).to_string();

@@ -29,11 +29,13 @@ pub async fn keep(
             "a report is a JSON object, this is none: send what `-o json` prints",
         ));
     }
+
     tracing::info!(report = %name, operator = operator.name, "the report of a drill was sent here");
     let verdict = report["verdict"].as_str().unwrap_or("no verdict");
     let entry = shared_name(&["report", name.as_str(), verdict]);
     let target = format!("{name}: {verdict}");
     api.note_under(Some(entry), &operator, "drill.end", &target, None).await;
+
     api.read_in_steps(move |api, _| {
         let failed = |error: std::io::Error| {
             HttpError::new(
@@ -41,6 +43,7 @@ pub async fn keep(
                 format!("the report {name} cannot be kept: {error}; make room, or see the disk"),
             )
         };
+
         api.reports.keep(&name, &report).map_err(failed)?;
         let text = |key: &str| report[key].as_str().map(str::to_owned);
         let scenario = text("scenario");

@@ -44,6 +44,7 @@ pub async fn events(
 ) -> Result<Response, HttpError> {
     let from = begin(&headers, from)?;
     let place = api.stream_place(&client)?;
+
     if let Some(Cursor { revision, .. }) = from
         && api.consensus.reach(LogIndex(revision), CATCH_UP_WITHIN).await.is_err()
     {
@@ -54,11 +55,13 @@ pub async fn events(
         );
         return Err(HttpError::new(ApiErrorCode::Busy, message));
     }
+
     let watcher = operator.clone();
     let seen = api
         .watch
         .events(from)
         .filter_map(move |event| std::future::ready(watcher.part_of_event(event)));
+
     let sent = seen.map(|event| {
         let sent = SentEvent::default().event("event");
         let sent = match id_of(&event) {
@@ -67,6 +70,7 @@ pub async fn events(
         };
         sent.json_data(&event)
     });
+
     Ok(stream(&api, place, operator, sent).into_response())
 }
 
@@ -101,6 +105,7 @@ where
             () = authenticator.until_ended(operator) => {}
         }
     };
+
     let events = events.take_until(Box::pin(over)).map(move |event| {
         // The place is the stream's for as long as it lives.
         let _ = &place;

@@ -137,6 +137,7 @@ impl FromRequestParts<Arc<Api>> for Fresh {
                 asking.confirm();
             }
         }
+
         if let Some(revision) = wanted.revision {
             match api.consensus.reach(LogIndex(revision), FRESH_TIMEOUT.min(api.left())).await {
                 Ok(()) => {}
@@ -151,6 +152,7 @@ impl FromRequestParts<Arc<Api>> for Fresh {
                 Err(stopped @ ProposeError::Stopped) => return Err(stopped.into()),
             }
         }
+
         Ok(Self(()))
     }
 }
@@ -174,6 +176,7 @@ fn unconfirmed(error: ProposeError) -> HttpError {
 fn behind(api: &Api, revision: u64) -> HttpError {
     let code =
         if api.consensus.quorum().fresh { ApiErrorCode::Busy } else { ApiErrorCode::NoQuorum };
+
     let message = format!(
         "this master has applied revision {}, not {revision}, and waited {} s: try again, \
          or ask another master",

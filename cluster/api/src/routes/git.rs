@@ -61,6 +61,7 @@ async fn serve(
             format!("the body is not {expected}: use git"),
         ));
     }
+
     let sources = Arc::clone(api.sources());
     let pusher = api.pusher(&operator);
     let tree = tree_of(&tree)?;
@@ -72,6 +73,7 @@ async fn serve(
             .await??
             .into(),
     };
+
     Ok(answer(media_type(service, "result"), result))
 }
 
@@ -109,14 +111,17 @@ async fn translate(mut request: Request, next: Next) -> Response {
             "give any user name, and an API token as the password",
         );
     };
+
     if let Some(bearer) = as_bearer(shown) {
         request.headers_mut().insert(AUTHORIZATION, bearer);
     }
+
     let response = next.run(request).await;
     let status = response.status();
     if status.is_success() {
         return response;
     }
+
     let body =
         axum::body::to_bytes(response.into_body(), API_BODY_BYTES_MAX).await.unwrap_or_default();
     match serde_json::from_slice::<ApiErrorBody>(&body) {

@@ -45,6 +45,7 @@ pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
         .iter()
         .filter_map(|check| Some(format!("{}: {}", check.name, check.fault.as_ref()?)))
         .collect();
+
     let verbose = uri.query().is_some_and(|query| {
         query.split('&').any(|part| part.split('=').next() == Some("verbose"))
     });
@@ -68,6 +69,7 @@ pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &DiskSpace) -> 
         Some(ms) => format!("no contact to a majority of the masters for {ms} ms"),
         None => "no contact to a majority of the masters".into(),
     });
+
     let newest =
         raft.members.iter().filter_map(|member| member.last_log).chain([raft.last_log]).max();
     let lag = newest.unwrap_or(0).saturating_sub(raft.applied);
@@ -79,8 +81,10 @@ pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &DiskSpace) -> 
         }
         Some(MasterState::Active | MasterState::Draining) => None,
     };
+
     let draining = (own == Some(MasterState::Draining))
         .then(|| "this master gives its minions away".to_owned());
+
     // Returns wait on the minions; a master that takes no jobs is none to send operators to.
     let full = (room.level() >= Level::Critical).then(|| {
         let mib = |bytes: u64| bytes / (1024 * 1024);
@@ -90,6 +94,7 @@ pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &DiskSpace) -> 
             mib(room.reserve_bytes)
         )
     });
+
     vec![
         Check { name: "quorum", fault: quorum },
         Check { name: "caught_up", fault: caught_up },

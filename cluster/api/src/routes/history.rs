@@ -31,6 +31,7 @@ pub async fn tell(
     let jid: JobId = jid.parse()?;
     let minion = part.minion;
     operator.look_at(&minion)?;
+
     api.read(move |api, state| {
         let master_list = master_list_of(state);
         let whereabouts = api.presence.where_is(&minion);

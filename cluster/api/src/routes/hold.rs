@@ -62,6 +62,7 @@ async fn hold(
     let committed =
         api.propose(operator, Command::Job(JobCommand::Pause { jid, paused, by }), name).await?;
     committed.applied?;
+
     let held = api.consensus.tables().job(&jid)?.ok_or_else(|| no_such_job(jid))?;
     let batch = held.batch.ok_or_else(|| {
         HttpError::new(
@@ -90,6 +91,7 @@ pub async fn kill(
             targeted: submitted.targeted,
         }));
     }
+
     let ended = api.consensus.tables().answer_to(step_name(name, STEP_END))?;
     let ended_before = ended.map(|(_, applied)| applied).transpose()?.is_some();
     if api.consensus.tables().batch_of(&jid).is_some_and(|batch| batch.status.end_reason.is_none())
@@ -101,6 +103,7 @@ pub async fn kill(
         let hold = Command::Job(JobCommand::Pause { jid, paused: true, by: operator.name.clone() });
         let _ = api.propose(&operator, hold, step_name(name, STEP_HOLD)).await?;
     }
+
     let before = api.consensus.tables().progress(&jid)?;
     if before.is_empty() {
         return Err(no_such_job(jid));
@@ -108,6 +111,7 @@ pub async fn kill(
     if !before.iter().any(|(_, minion, _)| operator.sees(minion)) {
         operator.look_at_all(&format!("the job {jid}, which is for others"))?;
     }
+
     let running = before.iter().filter(|(.., progress)| may_run(*progress, ended_before));
     let running: RoaringBitmap = running.map(|(ordinal, ..)| ordinal.0).collect();
     let untold = before.iter().filter(|(.., progress)| *progress == Progress::Held).count();
@@ -117,10 +121,12 @@ pub async fn kill(
             format!("the job {jid} has ended on every minion"),
         ));
     }
+
     if !ended_before {
         let command = Command::Job(JobCommand::End { jid, by: operator.name.clone() });
         api.propose(&operator, command, step_name(name, STEP_END)).await?.applied?;
     }
+
     let spared = spared(&api, jid)?;
     if running.is_empty() {
         return Ok(api.answer(Killed {
@@ -130,10 +136,12 @@ pub async fn kill(
             targeted: Vec::new(),
         }));
     }
+
     let (submitted, _) = api
         .jobs
         .kill(jid, running, operator.actor(), step_name(name, STEP_STOP), api.left())
         .await?;
+
     Ok(api.answer(Killed {
         killed: jid,
         not_started: spared,

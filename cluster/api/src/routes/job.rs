@@ -87,6 +87,7 @@ pub async fn submit(
     if let Some(submitted) = submitted_before(&api, name)? {
         return Ok(api.answer(submitted));
     }
+
     let function = submit.function.clone();
     let (submitted, _) =
         api.jobs.submit_as(operator.actor(), trace.clone(), submit, name, api.left()).await?;
@@ -123,6 +124,7 @@ pub async fn list(
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
+
     api.read(move |_, state| {
         let named =
             page.minion.as_deref().map(|glob| named_minions(state, glob, &operator)).transpose()?;
@@ -152,6 +154,7 @@ fn job_page(
 ) -> Result<JobPage, HttpError> {
     let mut jobs = Vec::new();
     let mut bytes = 0;
+
     let mut before = page.before;
     let mut looked_at = 0;
     let mut function = page.function.as_deref().map(GlobFilter::new).transpose()?;
@@ -160,13 +163,16 @@ fn job_page(
         let held = state.jobs(before, wanted + 1, page.active)?;
         let more = held.len() > wanted;
         looked_at += wanted;
+
         for job in held.into_iter().take(wanted) {
             before = Some(job.jid);
+
             // Jobs are in the order of their jids, which are minted a moment before they are
             // opened.
             if page.since.is_some_and(|since| since.since(job.opened) > MINTED_BEFORE_MAX) {
                 return Ok(JobPage { jobs, next: None });
             }
+
             if seen.is_some_and(|seen| seen.is_disjoint(&job.job.targets))
                 || !function
                     .as_mut()
@@ -177,6 +183,7 @@ fn job_page(
             {
                 continue;
             }
+
             let job = summary(job);
             bytes += weight(&job);
             jobs.push(job);
@@ -184,6 +191,7 @@ fn job_page(
                 return Ok(JobPage { jobs, next: before });
             }
         }
+
         if !more || jobs.len() == limit || looked_at >= LOOKED_AT_MAX {
             return Ok(JobPage { jobs, next: before.filter(|_| more) });
         }
@@ -246,12 +254,14 @@ pub async fn events(
     let jid: JobId = jid.parse()?;
     let place = api.stream_place(&client)?;
     let events = api.watch.job(jid)?.ok_or_else(|| no_such_job(jid))?;
+
     if let (Some(seen), Some(job)) =
         (operator.seen(api.consensus.tables()), api.consensus.tables().job(&jid)?)
         && seen.is_disjoint(&job.expected)
     {
         return Err(no_such_job(jid));
     }
+
     let watcher = operator.clone();
     let events = events.filter(move |event| std::future::ready(watcher.sees_step(event)));
     let sent = events.map(|event| {
@@ -263,6 +273,7 @@ pub async fn events(
         };
         SentEvent::default().event(name).json_data(&event)
     });
+
     Ok(stream(&api, place, operator, sent).into_response())
 }
 

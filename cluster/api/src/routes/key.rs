@@ -127,6 +127,7 @@ async fn decide(
     let name = name.bind(api, &operator, action, wanted)?;
 
     let mut changed = Vec::new();
+
     // A retry first finds what the steps of the first attempt did: the selection would mean
     // something else by now.
     let mut step = 0;
@@ -135,18 +136,21 @@ async fn decide(
         let last = keys.len() < KEYS_PER_ENTRY_MAX;
         changed.extend(keys);
         step += 1;
+
         if last {
             if changed.is_empty() {
                 // The first attempt found nothing to decide. If that is still so, it is said in the
                 // same words.
                 select(&all_keys(api.consensus.tables())?, decision, wanted)?;
             }
+
             return Ok(api.answer(KeyChanges {
                 changed: changed.iter().map(view).collect(),
                 contested: Vec::new(),
             }));
         }
     }
+
     let Selected { keys: selected, contested } =
         match choose(&all_keys(api.consensus.tables())?, decision, wanted) {
             Ok(selected) => selected,
@@ -161,18 +165,21 @@ async fn decide(
                 if changed.is_empty() {
                     return Err(refusal);
                 }
+
                 return Ok(api.answer(KeyChanges {
                     changed: changed.iter().map(view).collect(),
                     contested: Vec::new(),
                 }));
             }
         };
+
     for keys in selected.chunks(KEYS_PER_ENTRY_MAX) {
         let command = decision.command(keys.to_vec(), operator.name.clone());
         let committed = api.propose(&operator, command, step_name(name, step)).await?;
         changed.extend(changed_keys(committed.applied?)?);
         step += 1;
     }
+
     Ok(api.answer(KeyChanges { changed: changed.iter().map(view).collect(), contested }))
 }
 
@@ -194,6 +201,7 @@ fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, HttpError> {
 fn all_keys(state: &Tables) -> Result<Vec<KeyRecord>, HttpError> {
     let mut keys = state.keys();
     keys.extend(state.denied()?);
+
     keys.sort_by(|one, other| {
         (&one.minion, one.state, one.public_key).cmp(&(
             &other.minion,
@@ -227,6 +235,7 @@ fn choose(
     wanted: &KeyDecision,
 ) -> Result<Selected, HttpError> {
     let is_exact = matches!(wanted.select, KeySelection::Fingerprint(_) | KeySelection::Key { .. });
+
     // A script that accepts whatever waits does not decide on a clone.
     let ends_clone =
         |key: &KeyRecord| decision == Decision::Accept && is_exact && key.cloned.is_some();
@@ -264,12 +273,14 @@ fn choose(
             vec![key]
         }
     };
+
     // Who asks first for an id is not therefore who it belongs to.
     let is_contested = |key: &&KeyRecord| {
         decision == Decision::Accept
             && !is_exact
             && keys.iter().filter(|other| other.minion == key.minion).count() > 1
     };
+
     let (contested, clear): (Vec<&KeyRecord>, Vec<&KeyRecord>) =
         selected.into_iter().partition(is_contested);
     if let (Some(first), true) = (contested.first(), clear.is_empty()) {
@@ -281,6 +292,7 @@ fn choose(
         );
         return Err(HttpError::new(ApiErrorCode::Conflict, message));
     }
+
     let mut contested: Vec<MinionId> = contested.iter().map(|key| key.minion.clone()).collect();
     contested.dedup();
     Ok(Selected {
@@ -304,6 +316,7 @@ fn by_fingerprint<'a>(
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
+
     let mut found = keys.filter(|key| key.fingerprint().to_string().starts_with(&prefix));
     match (found.next(), found.next()) {
         (None, _) => Err(HttpError::new(
@@ -340,12 +353,14 @@ fn nothing(
     let Some(held) = matching.first() else {
         return HttpError::new(ApiErrorCode::NotFound, format!("{what} matches no {subject}"));
     };
+
     let state = match held.state {
         KeyState::Accepted => "accepted",
         KeyState::Denied => "denied",
         KeyState::Pending => "pending",
         KeyState::Rejected => "rejected",
     };
+
     let mut message = format!("{what} matches no {subject}: {} is {state}", held.minion);
     if decision == Decision::Accept && held.cloned.is_some() {
         message.push_str(&format!(" and cloned; {}", remedy_for_clone(&held.minion)));
@@ -353,6 +368,7 @@ fn nothing(
     if decision.applies(held.state, true, false) {
         message.push_str("; include decided keys to change that");
     }
+
     HttpError::new(ApiErrorCode::Conflict, message)
 }
 
@@ -420,6 +436,7 @@ mod tests {
     #[test]
     fn a_decision_takes_the_keys_to_which_it_applies() {
         use KeySelection::{All, Glob};
+
         for (decision, select, include_decided, expect) in [
             (Decision::Accept, All, false, vec!["web-1", "web-2"]),
             (Decision::Accept, Glob("web-*".into()), true, vec!["web-1", "web-2", "web-3"]),
@@ -448,6 +465,7 @@ mod tests {
     #[test]
     fn an_empty_selection_says_why() {
         use KeySelection::{Fingerprint as Print, Glob};
+
         let print = |byte: u8, digits: usize| {
             Print(PublicKey([byte; 32]).fingerprint().to_string()[..digits].into())
         };
@@ -479,6 +497,7 @@ mod tests {
             assert!(failure.message.contains(words), "{failure:?}");
             assert_eq!(failure.code, code, "{failure:?}");
         }
+
         assert_eq!(
             chosen(Decision::Accept, KeySelection::All, false).map(|keys| keys.len()),
             Ok(2)
@@ -498,6 +517,7 @@ mod tests {
             failure.message.contains("web-1 and web-4 have one and the same key"),
             "{failure:?}"
         );
+
         for (id, digits) in [("web-1", 64), ("web-4", 64), ("web-4", 8)] {
             let minion: MinionId = id.parse().expect("an id");
             let exact = wanted(KeySelection::Key {
@@ -507,6 +527,7 @@ mod tests {
             let selected = select(&keys, Decision::Accept, &exact).expect("one of them");
             assert_eq!(selected, [(minion, PublicKey([3; 32]).fingerprint())]);
         }
+
         for (id, words) in [("web-2", "no key has the fingerprint"), ("web-3", "the key")] {
             let held = keys
                 .iter()
@@ -527,14 +548,17 @@ mod tests {
     fn two_keys_of_one_name_are_never_accepted_together() {
         let mut keys = keys();
         keys.push(key("web-3", 6, KeyState::Denied));
+
         // Here the stranger came first: its key waits, and the machine's own is the denied one.
         keys.push(key("web-1", 7, KeyState::Denied));
+
         for (id, include_decided) in [("web-3", true), ("web-1", false), ("web-1", true)] {
             let wanted = KeyDecision { select: KeySelection::Glob(id.into()), include_decided };
             let HttpError(failure) =
                 select(&keys, Decision::Accept, &wanted).expect_err("ambiguous");
             assert!(failure.message.contains(&format!("{id} has several keys")), "{failure:?}");
         }
+
         // The others are not kept waiting for it.
         let all = choose(
             &keys,
@@ -547,6 +571,7 @@ mod tests {
             (all.keys.len(), &all.keys[0].0, all.contested),
             (1, &ids("web-2"), vec![ids("web-1")])
         );
+
         let print = PublicKey([6; 32]).fingerprint();
         let wanted = KeyDecision {
             select: KeySelection::Fingerprint(print.to_string()),

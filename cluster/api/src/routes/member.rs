@@ -61,6 +61,7 @@ pub async fn transfer(
             None,
         )
         .await;
+
         tracing::info!(
             from = answer.from,
             to = answer.to,
@@ -68,6 +69,7 @@ pub async fn transfer(
             "leadership went over"
         );
     }
+
     Ok(api.answer(answer))
 }
 
@@ -93,6 +95,7 @@ pub async fn rotate(
         operator = operator.name,
         "the state secret is to be changed"
     );
+
     let deadline = api.io.clock.monotonic() + ROTATE_WITHIN.min(api.left());
     loop {
         let now = api.consensus.tables().secrets()?;

@@ -47,6 +47,7 @@ pub async fn list(
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
+
     let target = wanted.target();
     let tables = Arc::clone(api.consensus.tables());
     let sight = operator.sight.clone();

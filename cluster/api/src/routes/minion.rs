@@ -46,6 +46,7 @@ pub async fn show(
 ) -> Answered<MinionView> {
     let id = MinionId::new(id)?;
     operator.look_at(&id)?;
+
     api.read(move |api, state| {
         let Some(ordinal) = state.ordinal_of(&id) else {
             let message = match state.key(&id).map(|key| key.state) {
@@ -59,6 +60,7 @@ pub async fn show(
             };
             return Err(HttpError::new(ApiErrorCode::NotFound, message));
         };
+
         let mut view = view(api, api.master_list().as_ref(), ordinal, id.clone());
         let own = std::iter::once(ordinal.0).collect();
         view.coverage = Some(api.presence.coverage().into());
@@ -67,6 +69,7 @@ pub async fn show(
             view.version.get_or_insert(facts.version);
             view.grains = Some(facts.facts);
         }
+
         Ok(view)
     })
     .await

@@ -248,9 +248,11 @@ impl Api {
     /// The same for a request that is served elsewhere than in its task.
     fn answer_to<T>(&self, asking: Option<&Asking>, value: T) -> Json<Answer<T>> {
         let state = self.consensus.tables();
+
         // Time first: it never claims to be later than the revision beside it.
         let as_of = state.time();
         let revision = state.revision();
+
         // What a majority confirmed for this very request is not old, whatever became of its leader
         // since.
         let confirmed = asking.is_some_and(Asking::is_confirmed);
@@ -291,6 +293,7 @@ impl Api {
             let value = read(&api, api.consensus.tables())?;
             Ok(api.answer_to(asking.as_ref(), value))
         });
+
         reading.await.unwrap_or_else(|error| {
             tracing::error!(%error, "reading the tables ended early");
             Err(HttpError::new(
@@ -367,12 +370,15 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>)
             handler = handler
                 .route_layer(from_fn_with_state(api.authenticator.clone(), authorise::authorise));
         }
+
         handler
     };
+
     let mut router = Router::new();
     for route in table::routes() {
         router = router.route(route.path, guard(route.handler, route.role, route.stream.is_none()));
     }
+
     router
         .route("/metrics", guard(get(health::metrics), Some(Role::Viewer), true))
         .route("/readyz", guard(get(health::readyz), None, true))
@@ -395,6 +401,7 @@ pub(crate) fn step_name(request: RequestId, step: u32) -> RequestId {
     if step == 0 {
         return request;
     }
+
     let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 request step");
     hasher.update(request.as_bytes()).update(&step.to_be_bytes());
     let mut bytes = [0; 16];

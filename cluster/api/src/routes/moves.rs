@@ -82,6 +82,7 @@ fn destination(
             master_list.masters.iter().map(|master| master.name.as_str()).collect();
         return Err(MoveError::NoSuchMaster { wanted: wanted.into(), known: known.join(", ") });
     };
+
     match master.state {
         MasterState::Joining => Err(MoveError::Joining(master.name.clone())),
         MasterState::Draining => Err(MoveError::Draining(master.name.clone())),
@@ -99,6 +100,7 @@ pub async fn ask(
     if request.minions.len() > MOVES_MAX {
         return Err(MoveError::TooMany(request.minions.len()).into());
     }
+
     let message =
         "this master has not caught up with its cluster yet: try again, or ask another one";
     let master_list =
@@ -111,12 +113,14 @@ pub async fn ask(
     };
     let answering = api.consensus.answering();
     let answers = |id| id == own || (answering.contains(&id) && !silent.contains(&id));
+
     // Who only looks wants to know how it went, also if the other master has died meanwhile.
     let to = match &request.to {
         Some(wanted) if request.ask => Some(destination(&master_list, wanted, answers)?),
         Some(wanted) => Some(destination(&master_list, wanted, |_| true)?),
         None => None,
     };
+
     let mut answer = MoveAnswer::default();
     let mut asked: BTreeMap<MasterId, Vec<(Ordinal, MinionId)>> = BTreeMap::new();
     for (minion, from) in &request.minions {
@@ -129,20 +133,24 @@ pub async fn ask(
             }
         }
     }
+
     let asking =
         asked.into_iter().map(|(master, minions)| ask_at(&api, &master_list, master, minions, to));
     for part in futures::future::join_all(asking).await {
         answer.asked.extend(part.asked);
         answer.stayed.extend(part.stayed);
     }
+
     answer.asked.sort();
     answer.stayed.sort_by(|one, other| one.minion.cmp(&other.minion));
+
     if request.ask {
         let asked = answer.asked.len();
         let stayed = answer.stayed.len();
         let target =
             format!("{asked} minions to {}", request.to.as_deref().unwrap_or("another master"));
         api.note(&operator, "minion.move", &target, None).await;
+
         tracing::info!(
             asked,
             stayed,
@@ -151,6 +159,7 @@ pub async fn ask(
             "minions are asked to move"
         );
     }
+
     Ok(api.answer(answer))
 }
 
@@ -174,6 +183,7 @@ fn look(
     let Some(ordinal) = api.consensus.tables().ordinal_of(minion) else {
         return Found::Stays("no minion of this name is accepted".into());
     };
+
     let whereabouts = api.presence.where_is(minion);
     let name = |master| master_name(Some(master_list), master);
     match (whereabouts.presence, whereabouts.master) {
@@ -219,6 +229,7 @@ async fn ask_at(
             Err(error) => Err(error.to_string()),
         }
     };
+
     let name = master_name(Some(master_list), master);
     let mut answer = MoveAnswer::default();
     for (ordinal, minion) in minions {
@@ -234,6 +245,7 @@ async fn ask_at(
         };
         answer.stayed.push(Stayed { minion, reason });
     }
+
     answer
 }
 
@@ -255,6 +267,7 @@ mod tests {
         let to = |wanted: &str| destination(&master_list, wanted, |id| id != silent);
         assert_eq!(to(&names[0]), Ok(ids[0]));
         assert_eq!(to(&ids[0].to_string()), Ok(ids[0]), "by its number");
+
         for (wanted, code, words) in [
             ("m9", ApiErrorCode::NotFound, vec!["\"m9\"".to_owned(), names.join(", ")]),
             (

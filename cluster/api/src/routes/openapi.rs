@@ -90,6 +90,7 @@ impl Route {
             "summary": self.summary,
             "responses": { "200": { "description": self.summary }, "default": refused },
         });
+
         let mut operation = Operation { schemas, fields, parameters: Vec::new() };
         for name in
             self.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
@@ -103,10 +104,12 @@ impl Route {
                 .parameters
                 .push(json!({ "name": name, "in": "path", "required": true, "schema": schema }));
         }
+
         match self.role {
             Some(role) => operation.fields["x-saltern-role"] = json!(role),
             None => operation.fields["security"] = json!([]),
         }
+
         match self.stream {
             Some(media_type) => {
                 operation.fields["responses"]["200"]["content"] = json!({ media_type: {} })
@@ -116,9 +119,11 @@ impl Route {
                 "How long the client waits, in milliseconds",
             ),
         }
+
         if let Some((name, description)) = self.header {
             operation.header::<String>(name, description);
         }
+
         (self.describe)(&mut operation);
         operation.fields["parameters"] = operation.parameters.into();
         operation.fields
@@ -134,6 +139,7 @@ pub(super) fn document(routes: &[Route]) -> Value {
     for route in routes {
         paths[route.path][route.method] = route.operation(&mut schemas);
     }
+
     json!({
         "openapi": "3.1.0",
         "info": { "title": "Saltern", "version": "1", "description": ABOUT, "license": { "name": "Apache-2.0" } },

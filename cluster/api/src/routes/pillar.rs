@@ -79,6 +79,7 @@ pub async fn set_secret(
 ) -> Answered<SecretRecord> {
     check_word("name of a secret", &name).map_err(invalid)?;
     readers.iter().try_for_each(Readers::check).map_err(invalid)?;
+
     // A digest of the value would let a reader of the log test guesses. A retry's value is compared
     // below instead.
     let request =
@@ -97,6 +98,7 @@ pub async fn set_secret(
             format!("the secret {name} has been deleted since: set it again"),
         )
     };
+
     let held = api.consensus.tables().sealed_secret(&name)?.ok_or_else(gone)?;
     if let Some(value) = &value
         && held.record.set != committed.time
@@ -113,6 +115,7 @@ pub async fn set_secret(
             return Err(HttpError::new(ApiErrorCode::Conflict, message));
         }
     }
+
     Ok(api.answer(held.record))
 }
 
@@ -133,6 +136,7 @@ pub async fn delete_secret(
 async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
     check_secret(value).map_err(invalid)?;
     api.consensus.confirm(FRESH_TIMEOUT.min(api.left())).await?;
+
     // A master that was just removed still knows the state secret in force.
     let state_secret = api.consensus.tables().secrets()?;
     if state_secret.wanted > state_secret.epoch {
@@ -141,6 +145,7 @@ async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
             "the state secret is being changed: try again",
         ));
     }
+
     let keys = DataKeys::of(api.consensus.tables(), &api.credentials.ring)
         .map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))?;
     Ok(keys.seal(value, &*api.io.entropy))

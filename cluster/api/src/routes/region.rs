@@ -34,6 +34,7 @@ pub async fn foretell(
                 "this master has not caught up with its cluster yet: try again, or ask another one";
             return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
         };
+
         let members = duty::members(&api.consensus, &master_list, |id| {
             api.presence.sessions_of(id).unwrap_or(0)
         });
@@ -44,6 +45,7 @@ pub async fn foretell(
             timing: api.consensus.timing(),
             preferred_region: &state.settings().preferred_region,
         };
+
         let mut foretold = forecast(&cluster, &losses)
             .map_err(|error| HttpError::new(ApiErrorCode::NotFound, error.to_string()))?;
         foretold.notes.extend(note_on_files(&members, &losses, |id| survey.lags(id)));

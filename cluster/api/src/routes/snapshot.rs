@@ -30,6 +30,7 @@ pub async fn save(
 ) -> Result<Response, HttpError> {
     let place = place(&api)?;
     api.consensus.confirm(CONFIRM_TIMEOUT).await?;
+
     let survey = api.files.survey().await;
     if survey
         .status(api.consensus.id())
@@ -39,11 +40,13 @@ pub async fn save(
             "this master lacks revisions of files that belong into a backup: ask another master";
         return Err(HttpError::new(ApiErrorCode::Busy, message));
     }
+
     api.note(&operator, "snapshot.save", &api.credentials.name, None).await;
     tracing::info!(operator = operator.name, revision = %api.consensus.revision(), "writing an archive for an operator");
     let (sender, receiver) = mpsc::channel(SECTIONS_QUEUED_MAX);
     let disk_work = api.consensus.group().machine().disk_work().clone();
     let working = Arc::clone(&api);
+
     // Ends with its receiver, which is the answer's body, or with the master.
     api.tasks.spawn(async move {
         // If the error cannot be sent, the client notices that the archive has no end.
@@ -65,6 +68,7 @@ fn send(api: &Api, sender: &mpsc::Sender<io::Result<Bytes>>, _place: OwnedSemaph
         let sent = !stopping && sender.blocking_send(Ok(Bytes::from(piece))).is_ok();
         if sent { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
+
     match write(&api.files, &api.credentials, &mut sink) {
         Ok(written) => {
             tracing::info!(revision = %written.revision, bytes = written.bytes, "wrote an archive")

@@ -193,6 +193,7 @@ mod tests {
                     .map(|one| one["name"].clone()),
             )
         };
+
         let history = &document["paths"]["/v1/jobs/{jid}/history"]["get"];
         assert_eq!(
             names(history),
@@ -202,6 +203,7 @@ mod tests {
             (&history["operationId"], &history["x-saltern-role"]),
             (&json!("get_jobs_jid_history"), &json!("viewer"))
         );
+
         let body =
             &document["paths"]["/v1/jobs"]["post"]["requestBody"]["content"]["application/json"];
         assert_eq!(body["schema"]["$ref"], "#/components/schemas/Submit");

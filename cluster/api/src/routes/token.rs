@@ -45,11 +45,13 @@ pub async fn create(
         "token.create",
         &TokenRequest { client_token: None, ..request.clone() },
     )?;
+
     let grant = request.grant();
     let drawn = match &request.client_token {
         Some(_) => None,
         None => Some(ApiToken::from_random(draw(&*api.io.entropy))),
     };
+
     let (id, public_key) = match (&request.client_token, &drawn) {
         (Some(brought), _) => (brought.id, brought.public_key),
         (None, Some(drawn)) => (drawn.id, drawn.public_key()),
@@ -57,6 +59,7 @@ pub async fn create(
             return Err(HttpError::new(ApiErrorCode::Internal, "no token was drawn: ask again"));
         }
     };
+
     let command = AccessCommand::Create {
         id,
         public_key,
@@ -64,6 +67,7 @@ pub async fn create(
         grant,
         ttl_ms: request.ttl_ms,
     };
+
     api.propose(&operator, Command::Access(command), name).await?.applied?;
     let Some(held) = api.consensus.tables().token(id) else {
         // This request already made a token, but the client missed the answer: the secret is lost.
@@ -74,6 +78,7 @@ pub async fn create(
         );
         return Err(HttpError::new(ApiErrorCode::Conflict, message));
     };
+
     tracing::info!(token = %id, name = request.name, role = %request.role, operator = operator.name, "made an API token");
     Ok(api.answer(NewToken { record: held.record, token: drawn.map(|drawn| drawn.text()) }))
 }

@@ -52,5 +52,6 @@ pub(super) fn collect(
             is_error: false,
         });
     }
+
     warnings
 }

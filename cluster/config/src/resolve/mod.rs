@@ -156,6 +156,7 @@ fn ports(keys: &MasterKeys) -> Result<Ports, ConfigError> {
         ("mesh_port", ports.mesh),
         ("api_port", ports.api),
     ];
+
     for (index, (name, number)) in named.iter().enumerate() {
         if let Some((other, _)) = named[..index].iter().find(|(_, taken)| taken == number) {
             return contradiction(format!(
@@ -163,6 +164,7 @@ fn ports(keys: &MasterKeys) -> Result<Ports, ConfigError> {
             ));
         }
     }
+
     Ok(ports)
 }
 
@@ -196,6 +198,7 @@ fn timing(keys: &MasterKeys) -> Result<Timing, ConfigError> {
              remove them, and set `profile: {same}` instead"
         ));
     }
+
     Ok(timing)
 }
 
@@ -222,6 +225,7 @@ fn backup_plan(keys: &MasterKeys) -> Result<Option<BackupPlan>, ConfigError> {
             "backup_every_seconds and backup_keep are at least 1: leave `backup_dir` out for none",
         );
     }
+
     Ok(Some(BackupPlan { dir: dir.clone(), every, keep }))
 }
 

@@ -21,6 +21,7 @@ pub(super) fn resolve(keys: &MasterKeys) -> PillarConfig {
         ("allow_undefined", json!(keys.allow_undefined)),
         ("nodegroups", json!(keys.nodegroups)),
     ];
+
     // A default that is written out makes no other configuration.
     let defaults = [json!(null), json!(false), json!({}), json!("smart"), json!("jinja|yaml")];
     let options = options.into_iter().filter(|(_, value)| !defaults.contains(value));

@@ -20,6 +20,7 @@ pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
         saltenv_blacklist: keys.gitfs_saltenv_blacklist,
         ..RemoteOptions::default()
     };
+
     let files =
         keys.gitfs_remotes.into_iter().flatten().map(|entry| entry.for_files(defaults.clone()));
     let pillar = keys.git_pillar.into_iter().flatten().map(RemoteEntry::for_pillar);
@@ -40,6 +41,7 @@ pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
             keys.gitfs_update_interval.unwrap_or(UPDATE_INTERVAL_SECONDS),
         ),
     };
+
     config.check()?;
     Ok(config)
 }

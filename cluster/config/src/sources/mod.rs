@@ -60,6 +60,7 @@ impl SourcesConfig {
             (Backend::Roots, "roots", "file_roots", self.file_roots.is_empty()),
             (Backend::Gitfs, "gitfs", "gitfs_remotes", self.gitfs_remotes.is_empty()),
         ];
+
         for (backend, name, key, is_unused) in backends {
             if !is_unused
                 && !self.fileserver_backend.is_empty()
@@ -68,6 +69,7 @@ impl SourcesConfig {
                 return Err(format!("{key} has no effect: add `{name}` to fileserver_backend"));
             }
         }
+
         let mut dirs = self.file_roots.values().chain(self.pillar_roots.values()).flatten();
         if let Some(dir) = dirs.find(|dir| dir.is_relative() || dir.to_string_lossy().contains('*'))
         {
@@ -76,6 +78,7 @@ impl SourcesConfig {
                 dir.display()
             ));
         }
+
         for tree in TreeKind::ALL {
             let Links { roots, targets, option } = self.links(tree);
             if let Some(target) = targets.iter().find(|target| target.is_relative()) {
@@ -84,6 +87,7 @@ impl SourcesConfig {
                     target.display()
                 ));
             }
+
             if roots.is_empty() && !targets.is_empty() {
                 return Err(format!(
                     "{option} has no effect, because this master watches no directory of {tree}: \
@@ -91,9 +95,11 @@ impl SourcesConfig {
                 ));
             }
         }
+
         if self.update_interval.is_zero() {
             return Err("gitfs_update_interval is 0: give it at least 1 second".into());
         }
+
         Ok(())
     }
 

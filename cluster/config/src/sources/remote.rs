@@ -94,6 +94,7 @@ impl TryFrom<Value> for RemoteEntry {
         if let Some(head) = value.as_str() {
             return Ok(Self { head: head.into(), options: RemoteOptions::default() });
         }
+
         let only = value.as_object().filter(|map| map.len() == 1).and_then(|map| map.iter().next());
         let (head, options) =
             only.ok_or("a remote is a URL, or a URL with a colon and a list of options")?;
@@ -106,6 +107,7 @@ impl TryFrom<Value> for RemoteEntry {
                  and write `{key}_secret: NAME`"
             ));
         }
+
         let options = serde_json::from_value(options);
         Ok(Self {
             head: head.clone(),
@@ -130,6 +132,7 @@ impl RemoteEntry {
         if self.options.env.is_some() {
             return Err("`env` is an option of git_pillar: in gitfs_remotes, use `saltenv`".into());
         }
+
         let options = RemoteOptions {
             base: self.options.base.or(defaults.base),
             root: self.options.root.or(defaults.root),
@@ -147,6 +150,7 @@ impl RemoteEntry {
             .head
             .split_once(' ')
             .ok_or("an item of git_pillar has no branch: write BRANCH URL")?;
+
         let mut options = self.options;
         if branch != "__env__" {
             let is_base = options
@@ -161,6 +165,7 @@ impl RemoteEntry {
             options.saltenv_whitelist = Some(vec![environment.to_string()]);
             options.saltenv.entry(environment).or_default().reference = Some(branch.into());
         }
+
         Remote::new(url.trim(), options)
     }
 }
@@ -168,6 +173,7 @@ impl RemoteEntry {
 impl Remote {
     fn new(url: &str, options: RemoteOptions) -> Result<Self, String> {
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
+
         // Forges take a token in the place of the user, too.
         if let Some((user, host)) =
             rest.split('/').next().and_then(|authority| authority.rsplit_once('@'))
@@ -177,6 +183,7 @@ impl Remote {
                 "the URL of a remote at {host} has credentials: use `user` and `password_secret`"
             ));
         }
+
         if url.starts_with('-')
             || url.contains(char::is_control)
             || !(url.contains(':') || url.starts_with('/'))
@@ -185,16 +192,19 @@ impl Remote {
                 "{url:?} is no URL of a git repository: use https://, ssh://, git:// or file://"
             ));
         }
+
         if options.password_secret.is_some() && scheme != "https" && !options.insecure_auth {
             return Err(format!(
                 "{url} would get its password in clear: use https://, or `insecure_auth: true`"
             ));
         }
+
         let own =
             options.saltenv.values().flat_map(|location| [&location.root, &location.mountpoint]);
         for path in own.chain([&options.root, &options.mountpoint]).flatten() {
             split_path(path).map_err(|error| format!("{url}: {error}"))?;
         }
+
         Ok(Self { url: url.into(), options })
     }
 }

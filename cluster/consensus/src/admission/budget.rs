@@ -48,6 +48,7 @@ impl<K: Ord + Clone> FairBudget<K> {
         if own > free {
             return None;
         }
+
         held.free = free;
         held.by_sender.insert(sender.clone(), own);
         Some(Reservation { room: self.clone(), sender, bytes })
@@ -80,6 +81,7 @@ mod tests {
         for floods in 1..=20_u32 {
             let room = FairBudget::new(64_000);
             let mut places = Vec::new();
+
             // All of them take what they get, in turn, until no sender gets any more.
             loop {
                 let taken: Vec<Reservation<u32>> =
@@ -89,6 +91,7 @@ mod tests {
                 }
                 places.extend(taken);
             }
+
             let share = 64_000 / (floods as usize + 1);
             assert!(
                 room.free().abs_diff(share) <= 10 * (floods as usize + 1),
@@ -96,6 +99,7 @@ mod tests {
                 room.free()
             );
             assert!(room.take(1000, share / 3).is_some(), "who holds nothing finds a place");
+
             drop(places);
             assert_eq!(room.free(), 64_000);
             assert!(room.0.lock().by_sender.is_empty());
@@ -107,9 +111,11 @@ mod tests {
         let room = FairBudget::new(100);
         assert!(room.take(1, 101).is_none());
         assert!(room.take(1, usize::MAX).is_none());
+
         let place = room.take(1, 50).expect("half");
         assert!(room.take(1, 1).is_none(), "no more than is left");
         assert!(room.take(2, 25).is_some());
+
         drop(place);
         assert_eq!(room.free(), 100);
     }

@@ -52,12 +52,14 @@ impl ConnectionLimiter {
             self.refused.fetch_add(1, Relaxed);
             return None;
         }
+
         if inside.len() >= self.limits.places
             && let Some(oldest) = inside.pop_front()
         {
             oldest.cut.cancel();
             self.cut.fetch_add(1, Relaxed);
         }
+
         let number = inside.back().map_or(0, |newest| newest.number + 1);
         let cut = CancellationToken::new();
         inside.push_back(Connections { number, address, cut: cut.clone() });
@@ -107,6 +109,7 @@ mod tests {
         assert!(
             first.cut.is_cancelled() && !second.cut.is_cancelled() && !third.cut.is_cancelled()
         );
+
         drop(first);
         drop(second);
         let fourth = limiter.enter(address(4)).expect("room");
@@ -121,6 +124,7 @@ mod tests {
         let stranger = limiter.enter(address(2)).expect("room");
         assert!((0..100).all(|_| limiter.enter(address(2)).is_none()));
         assert!(!honest.cut.is_cancelled());
+
         drop(stranger);
         assert!(limiter.enter(address(2)).is_some());
         assert_eq!(limiter.turned_away(), (100, 0));

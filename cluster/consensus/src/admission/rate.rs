@@ -46,6 +46,7 @@ impl Bucket {
         if self.tokens >= 0.0 {
             return Duration::ZERO;
         }
+
         // At a rate of zero the caller waits as long as it would at one token a second.
         let per_second = if self.per_second > 0.0 { self.per_second } else { 1.0 };
         Duration::from_secs_f64(-self.tokens / per_second)
@@ -89,12 +90,14 @@ impl<K: Ord> Buckets<K> {
         if let Some(bucket) = self.held.get_mut(&whose) {
             return bucket.take(now);
         }
+
         if self.held.len() >= self.held_max {
             self.held.retain(|_, bucket| !bucket.is_full(now));
             if self.held.len() >= self.held_max {
                 return false;
             }
         }
+
         let mut bucket = Bucket { last: now, ..self.full.clone() };
         let taken = bucket.take(now);
         self.held.insert(whose, bucket);

@@ -266,9 +266,11 @@ impl RejectionLog {
             *suppressed += 1;
             return;
         }
+
         if !told.bucket.take(now) {
             return;
         }
+
         let suppressed = told.remember(kind, who, now);
         drop(told);
         tracing::warn!(kind, who, suppressed, "noticed");
@@ -294,6 +296,7 @@ impl RejectionLog {
                 fields.insert("suppressed".into(), json!(suppressed));
             }
         }
+
         // Having no subscriber is not an error.
         let _ = self.notices.send(Notice { tag: format!("saltern/notice/{kind}"), data });
     }
@@ -305,6 +308,7 @@ impl Reported {
         if self.offenders.len() >= OFFENDERS_MAX {
             self.offenders.retain(|_, (last, _)| now.saturating_sub(*last) < TELL_AGAIN_AFTER);
         }
+
         let known = self.offenders.get(&(kind, who.to_owned())).map(|(_, suppressed)| *suppressed);
         if known.is_some() || self.offenders.len() < OFFENDERS_MAX {
             self.offenders.insert((kind, who.to_owned()), (now, 0));
@@ -338,9 +342,11 @@ mod tests {
         for (times, reason) in Reason::ALL.into_iter().enumerate() {
             (0..times).for_each(|_| rejections.refuse(reason));
         }
+
         for (times, reason) in Reason::ALL.into_iter().enumerate() {
             assert_eq!(rejections.refused(reason), times as u64, "{}", reason.name());
         }
+
         rejections.expire(Queue::Mesh);
         assert_eq!(Queue::ALL.map(|queue| rejections.expired(queue)), [0, 0, 1, 0]);
     }
@@ -353,10 +359,12 @@ mod tests {
         for _ in 0..100 {
             rejections.refuse_of(Reason::SessionRate, "web-1");
         }
+
         rejections.refuse_of(Reason::SessionRate, "web-2");
         assert_eq!(heard.try_recv().expect("told").data["who"], "web-1");
         assert_eq!(heard.try_recv().expect("told").data["who"], "web-2");
         assert!(heard.try_recv().is_err());
+
         clock.0.store(60_001, Ordering::Relaxed);
         rejections.refuse_of(Reason::SessionRate, "web-1");
         let again = heard.try_recv().expect("told again");
@@ -374,10 +382,12 @@ mod tests {
         for number in 0..3 * OFFENDERS_MAX {
             rejections.refuse_of(Reason::Handshakes, &format!("192.0.2.{number}"));
         }
+
         let mut told = 0;
         while heard.try_recv().is_ok() {
             told += 1;
         }
+
         assert_eq!(told, TOLD_BURST);
         for second in 1..2000 {
             clock.0.store(second * 1000, Ordering::Relaxed);
@@ -385,6 +395,7 @@ mod tests {
                 rejections.refuse_of(Reason::Handshakes, &format!("{second}.{number}"));
             }
         }
+
         assert!(rejections.told.lock().offenders.len() <= OFFENDERS_MAX);
     }
 }

@@ -51,19 +51,23 @@ impl<K: Ord + Clone> FairSemaphore<K> {
                 waiters.free -= 1;
                 return Ok(self.place());
             }
+
             let line_max = waiters.line_max;
             if waiters.lines.get(&client).is_none_or(VecDeque::is_empty) {
                 waiters.order.push_back(client.clone());
             }
+
             let line = waiters.lines.entry(client).or_default();
             line.retain(|waiting| !waiting.is_closed());
             if line.len() >= line_max {
                 return Err(QueueFull);
             }
+
             let (turn, waiting) = oneshot::channel();
             line.push_back(turn);
             waiting
         };
+
         // The sender stands in a line until its turn comes: this never fails while the places live,
         // and they live here.
         waiting.await.map_err(|_| QueueFull)
@@ -88,7 +92,9 @@ impl<K: Ord + Clone> FairSemaphore<K> {
             } else {
                 waiters.order.push_back(client);
             }
+
             let Some(next) = next else { continue };
+
             // One who waits no longer gives the place back without coming here again: the lock is
             // held.
             match next.send(self.place()) {
@@ -96,6 +102,7 @@ impl<K: Ord + Clone> FairSemaphore<K> {
                 Err(mut unwanted) => _ = unwanted.0.take(),
             }
         }
+
         waiters.free += 1;
     }
 }
@@ -117,6 +124,7 @@ mod tests {
         let turns = FairSemaphore::new(2, 1000);
         let served = Arc::new(Mutex::new(Vec::new()));
         let held = (turns.enter(0).await.expect("free"), turns.enter(0).await.expect("free"));
+
         let mut tasks = Vec::new();
         for client in std::iter::repeat_n(1, 500).chain([2, 3, 2, 3]) {
             let turns = turns.clone();
@@ -128,10 +136,12 @@ mod tests {
             }));
             tokio::task::yield_now().await;
         }
+
         drop(held);
         for task in tasks {
             task.await.expect("served");
         }
+
         let served = served.lock();
         assert_eq!(served.len(), 504);
         let last_of_others =
@@ -149,13 +159,16 @@ mod tests {
         for waiting in &mut waiting {
             assert!(futures::poll!(waiting).is_pending());
         }
+
         assert_eq!(turns.enter("a").await.err(), Some(QueueFull));
         waiting.pop();
         let mut again = Box::pin(turns.enter("a"));
         assert!(futures::poll!(&mut again).is_pending(), "there is room in the line again");
+
         drop(waiting);
         let mut other = Box::pin(turns.enter("b"));
         assert!(futures::poll!(&mut other).is_pending());
+
         drop(again);
         drop(held);
         let place = other.await.expect("its turn");

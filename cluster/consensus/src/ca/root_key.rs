@@ -113,6 +113,7 @@ impl RootKey {
             passes: PASSES,
             sealed: hex::encode(sealed),
         };
+
         serde_json::to_string(&file)
             .map(|text| text + "\n")
             .map_err(|error| RootKeyError::Malformed(error.to_string()))
@@ -129,12 +130,14 @@ impl RootKey {
                 file.saltern_root_key
             )));
         }
+
         if file.memory_kib > MEMORY_KIB_MAX || file.passes > PASSES_MAX {
             return Err(malformed(format!(
                 "it asks for {} KiB and {} passes",
                 file.memory_kib, file.passes
             )));
         }
+
         check_passphrase(passphrase)?;
         let bytes = |text: &str| hex::decode(text).map_err(|error| malformed(error.to_string()));
         let key = derive(passphrase, &bytes(&file.salt)?, file.memory_kib, file.passes)?;
@@ -148,6 +151,7 @@ impl RootKey {
         if key.public_key().fingerprint() != file.ca_fingerprint {
             return Err(malformed("its key is not the one it names".into()));
         }
+
         Ok(Self { cluster: file.cluster, key })
     }
 }
@@ -206,6 +210,7 @@ mod tests {
         let digit = if &text[at..=at] == "0" { "1" } else { "0" };
         let bent = format!("{}{digit}{}", &text[..at], &text[at + 1..]);
         assert_eq!(RootKey::open(&bent, PASSPHRASE).err(), Some(RootKeyError::Sealed));
+
         let greedy = text.replace("\"passes\":3", "\"passes\":999");
         assert!(matches!(RootKey::open(&greedy, PASSPHRASE), Err(RootKeyError::Malformed(_))));
         assert!(matches!(RootKey::open("{}", PASSPHRASE), Err(RootKeyError::Malformed(_))));

@@ -86,6 +86,7 @@ impl Suspects {
             (self.accused.contains(dealer), failures, !staying.contains(dealer), *dealer)
         });
         dealers.truncate(need);
+
         // The same dealers in another order would be another sharing.
         dealers.sort_unstable();
         dealers
@@ -138,6 +139,7 @@ pub async fn share_among(
     let master_list = in_place(consensus.tables())?;
     let wanted: BTreeSet<MasterId> =
         voters.iter().copied().filter(|id| master_list.master(*id).is_some()).collect();
+
     let lost = |held: &Holders| -> BTreeSet<MasterId> {
         reachable
             .iter()
@@ -145,10 +147,12 @@ pub async fn share_among(
             .filter(|id| consensus.signer().lost_share(*id) == Some(held.number))
             .collect()
     };
+
     let held = custody(consensus)?.holders;
     if !is_due(&held, &wanted, &reachable, &lost(&held)) {
         return Ok(());
     }
+
     consensus.confirm(CONFIRM_WITHIN).await?;
     let held = custody(consensus)?.holders;
     let lost = lost(&held);
@@ -159,12 +163,14 @@ pub async fn share_among(
     let need = usize::from(held.threshold);
     let mut candidates: Vec<MasterId> = held.shares.iter().map(|(holder, _)| *holder).collect();
     candidates.retain(|holder| reachable.contains(holder) && !lost.contains(holder));
+
     if candidates.len() < need {
         return Err(CaError::Unavailable(format!(
             "{} holders of the CA's key answer and {need} are needed",
             candidates.len()
         )));
     }
+
     let dealers = Suspects::read(consensus)?.choose_dealers(&candidates, &wanted, need);
     let (sharing, commitments) =
         begin(consensus, dealers, wanted.iter().copied().collect()).await?;
@@ -173,6 +179,7 @@ pub async fn share_among(
         .holders
         .iter()
         .map(async |holder| (*holder, form_at(consensus, *holder, sharing.number).await));
+
     let mut shares = Vec::new();
     let mut failed = Vec::new();
     let mut has_dealer_failed = false;
@@ -189,6 +196,7 @@ pub async fn share_among(
                     let Some((_, fault)) = faults.iter().find(|(named, _)| named == dealer) else {
                         continue;
                     };
+
                     failed.push(
                         note_fault(
                             consensus,
@@ -213,6 +221,7 @@ pub async fn share_among(
             failed.join("; ")
         )));
     }
+
     let Sharing { number, threshold, .. } = sharing;
     if shares.len() < usize::from(threshold) {
         let have = shares.len();
@@ -286,10 +295,12 @@ async fn collect_commitments(
             Ok(_) => DealerFault::Wrong,
             Err(cause) => DealerFault::Unavailable(cause),
         };
+
         failed.push(
             note_fault(consensus, Accusation { dealer, witness: consensus.id() }, &fault).await,
         );
     }
+
     if failed.is_empty() { Ok(commitments) } else { Err(CaError::Unavailable(failed.join("; "))) }
 }
 
@@ -325,6 +336,7 @@ async fn commit_at(
     if dealer == consensus.id() {
         return commit_here(consensus, from, sharing).await.map_err(|error| error.to_string());
     }
+
     let request = Request::CommitToSharing { from, sharing: sharing.clone() };
     match consensus.mesh().ask(dealer, Channel::Work, &request, DEAL_WITHIN).await {
         Ok(Response::DealerCommitment(commitment)) => Ok(commitment),
@@ -349,6 +361,7 @@ pub async fn commit_here(
             "a sharing of the CA's key is among at most {MASTERS_MAX} masters"
         )));
     }
+
     consensus.confirm(CONFIRM_WITHIN).await?;
     let held = custody(consensus)?.holders;
     if held.number != from {
@@ -393,6 +406,7 @@ async fn form_at(
     if holder == consensus.id() {
         return form_here(consensus, number).await;
     }
+
     match consensus
         .mesh()
         .ask(holder, Channel::Work, &Request::FormShare { number }, FORM_WITHIN)
@@ -410,6 +424,7 @@ pub async fn form_here(consensus: &Consensus, number: u64) -> Result<PublicKey, 
     if let Ok(held) = consensus.signer().share(number) {
         return Ok(held.public_key());
     }
+
     let (sharing, custody) =
         under_way(consensus, number).await.map_err(|error| FormError::Holder(error.to_string()))?;
 
@@ -424,6 +439,7 @@ pub async fn form_here(consensus: &Consensus, number: u64) -> Result<PublicKey, 
             Err(fault) => faults.push((*dealer, fault)),
         }
     }
+
     if !faults.is_empty() {
         return Err(FormError::Dealers(faults));
     }
@@ -491,6 +507,7 @@ pub async fn deal_here(
             "the sharing {number} is not between this master and {holder}"
         )));
     }
+
     let masters = in_place(consensus.tables())?.masters;
     let listed = masters
         .iter()
@@ -502,6 +519,7 @@ pub async fn deal_here(
             "the holders of the sharing {number} are not the voters that this master knows"
         )));
     }
+
     Ok(own_share(consensus, &custody.holders)?.part_for(
         consensus.id(),
         holder,

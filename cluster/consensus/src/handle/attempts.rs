@@ -39,10 +39,12 @@ impl Attempts<'_> {
                     ProposeError::Stopped
                 });
             }
+
             let left = self.deadline.saturating_sub(inner.clock.monotonic());
             if left.is_zero() {
                 return Err(self.late(handed_over, state.leader.is_some()));
             }
+
             let outcome = match state.leader {
                 Some(_) if state.is_self => {
                     self.consensus.propose_here(proposal.clone(), self.lane, left).await
@@ -51,6 +53,7 @@ impl Attempts<'_> {
                 Some(leader) => Box::pin(self.forward(leader, &proposal, left)).await,
                 None => Err(ProposeRefusal::NotLeader(None)),
             };
+
             match outcome {
                 Ok(proposed) => return Ok(proposed),
                 Err(ProposeRefusal::Busy) if handed_over => return Err(ProposeError::Unknown),
@@ -66,6 +69,7 @@ impl Attempts<'_> {
                 Err(ProposeRefusal::Unknown) => handed_over = true,
                 Err(ProposeRefusal::NoQuorum | ProposeRefusal::NotLeader(_)) => {}
             }
+
             if self.consensus.is_lost() {
                 inner.rejections.refuse(Reason::NoQuorum);
                 return Err(if handed_over {
@@ -74,6 +78,7 @@ impl Attempts<'_> {
                     ProposeError::NoQuorum
                 });
             }
+
             inner.group.changed(LEADER_POLL.min(left)).await;
         }
     }
@@ -103,7 +108,9 @@ impl Attempts<'_> {
             },
             false => None,
         };
+
         let left = self.deadline.saturating_sub(inner.clock.monotonic());
+
         // One attempt is bounded well below the whole, so that a frozen leader costs one attempt,
         // not the proposal.
         let within = left.min(self.consensus.patience());
@@ -112,6 +119,7 @@ impl Attempts<'_> {
             bulk,
             deadline_ms: cast::millis(within),
         };
+
         let channel = if bulk { Channel::Bulk } else { Channel::Work };
         match inner.mesh.ask(leader, channel, &request, within).await {
             Ok(Response::Proposed(outcome)) => outcome,
@@ -155,6 +163,7 @@ impl From<ProposeError> for ApiError {
                 "this master is stopping; nothing was written, ask another one",
             ),
         };
+
         Self::new(code, message)
     }
 }

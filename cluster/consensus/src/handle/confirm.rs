@@ -51,6 +51,7 @@ impl Consensus {
         let deadline = asked + within;
         let question = Question { deadline, answer };
         self.0.confirmations.questions.try_send(question).map_err(|_| ProposeError::Busy)?;
+
         match tokio::time::timeout(within, answered).await {
             Ok(Ok(outcome)) => {
                 if outcome.is_ok() {
@@ -71,6 +72,7 @@ impl Consensus {
         let Some(mut waiting) = waiting else {
             return tracing::error!("confirmations were started twice: the first ones go on");
         };
+
         let mut under_way = FuturesUnordered::new();
         let mut asked = Vec::new();
         loop {
@@ -119,6 +121,7 @@ impl Consensus {
         if state.is_self {
             return self.read_index_here().await;
         }
+
         let reply =
             self.0.mesh.ask(state.leader?, Channel::Work, &Request::ReadIndex, self.lease()).await;
         match reply {

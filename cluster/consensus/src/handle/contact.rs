@@ -70,10 +70,13 @@ impl Contact {
                 (!since.is_zero() && self.is_confirmed(since), current)
             }
         };
+
         if sound && let Some(current) = current {
             self.current = self.current.max(current);
         }
+
         let age = now.saturating_sub(self.current);
+
         // Not below the lease, however short the gap was: it is not known what it hid.
         if sound { age } else { age.max(lease) }
     }
@@ -101,6 +104,7 @@ impl Consensus {
                 }
             }
         };
+
         tokio::select! {
             () = stop.cancelled() => {}
             () = follow => {}
@@ -135,12 +139,14 @@ mod tests {
             at(10),
             "no gap since it was confirmed"
         );
+
         // Frozen for eight seconds; then it reads what the leader sent before.
         assert_eq!(
             contact.age(at(9_001), follows(9_000, 9_000), LEASE),
             at(9_001 - 990),
             "as old as its last sound contact"
         );
+
         contact.handle_confirmed(at(9_005));
         assert_eq!(contact.age(at(9_010), follows(9_000, 9_009), LEASE), at(1));
     }

@@ -86,6 +86,7 @@ impl Consensus {
         ) {
             return;
         }
+
         let now = self.0.clock.monotonic();
         let (who, action, is_due) = {
             let mut denials = self.0.denials.lock();
@@ -98,6 +99,7 @@ impl Consensus {
                 }
             }
         };
+
         if is_due {
             let name = words(name);
             let reason = words(&failure.message);

@@ -69,12 +69,14 @@ impl Consensus {
             self.0.rejections.refuse(reason);
             ProposeRefusal::Busy
         };
+
         match lane {
             Lane::Control => lanes.control.try_acquire().map_err(|_| busy(Reason::ControlLane)),
             Lane::Bulk if self.is_stalled() => Err(busy(Reason::WriteStall)),
             Lane::Bulk => {
                 let _waiting =
                     lanes.bulk_waiting.try_acquire().map_err(|_| busy(Reason::BulkLane))?;
+
                 match tokio::time::timeout(within, lanes.bulk.acquire()).await {
                     Ok(turn) => turn.map_err(|_| ProposeRefusal::Busy),
                     Err(_) => {

@@ -70,7 +70,9 @@ impl Consensus {
         else {
             return tracing::warn!("a master list was shown that the cluster's CA did not sign");
         };
+
         let held = self.tables().master_list().and_then(|held| held.peek().ok());
+
         // A follower that has not caught up shows one from before this master joined.
         let is_new = !given.replaces(&shown) && held.is_none_or(|held| !held.replaces(&shown));
         if is_new && shown.master(self.id()).is_none() {

@@ -255,6 +255,7 @@ impl Consensus {
             // nature.
             (Lane::Bulk, None) => None,
         };
+
         let proposal =
             Proposal { request, by: self.0.id, stamp: LogicalTime::ZERO, command, actor };
 
@@ -288,6 +289,7 @@ impl Consensus {
         if !leading.is_self {
             return Err(ProposeRefusal::NotLeader(leading.leader));
         }
+
         if let Some(Err(refused)) =
             proposal.actor.as_ref().map(|actor| self.permit(actor, &proposal.command))
         {
@@ -297,18 +299,21 @@ impl Consensus {
                 applied: Err(refused),
             });
         }
+
         self.require_room(&proposal.command)?;
         let deadline = self.0.clock.monotonic() + within.min(PROPOSE_TIMEOUT);
         let _permit = self.turn(lane, within).await?;
         if !self.leads_with_quorum(self.0.group.leading()) {
             return Err(ProposeRefusal::NoQuorum);
         }
+
         self.settle_clock().await;
         let left = deadline.saturating_sub(self.0.clock.monotonic());
         if left.is_zero() {
             self.0.rejections.expire(crate::admission::rejections::Queue::Lane);
             return Err(ProposeRefusal::Busy);
         }
+
         proposal.stamp = self.now();
         match tokio::time::timeout(left, self.0.group.write(proposal, lane == Lane::Bulk)).await {
             Ok(Ok(written)) => match written.applied {
@@ -364,6 +369,7 @@ impl Consensus {
         if self.revision() >= revision {
             return Ok(());
         }
+
         let mut applied = self.applied();
         let reached =
             tokio::time::timeout(within, applied.wait_for(|index| *index >= revision.0)).await;
@@ -377,6 +383,7 @@ impl Consensus {
     /// Contact to a majority.
     pub fn quorum(&self) -> Quorum {
         let leading = self.0.group.leading();
+
         // In this order: what is current now may be so only since a gap that the beginning tells
         // of.
         let current = self.0.group.current();
@@ -384,6 +391,7 @@ impl Consensus {
         let now = self.0.clock.monotonic();
         let heard_ago = self.quorum_age(leading);
         let contact = heard_ago < self.lease();
+
         let heard = if leading.is_self {
             Sound::Leads {
                 settled: leading.is_settled,
@@ -392,6 +400,7 @@ impl Consensus {
         } else {
             Sound::Follows { since: heard.since, current }
         };
+
         let age = self.contact().age(now, heard, self.lease());
         let fresh = age < self.lease();
         let stale_ms = (!fresh).then(|| cast::millis(age));
@@ -411,6 +420,7 @@ impl Consensus {
         if leading.is_self {
             return leading.quorum_age.unwrap_or(since_start);
         }
+
         let heard = self.0.group.heard().at;
         let age = now.saturating_sub(heard.max(self.0.started));
         age.max(if heard.is_zero() { self.lease() } else { Duration::ZERO })
@@ -439,6 +449,7 @@ impl Consensus {
                     level: Some(self.0.level),
                 };
             }
+
             let probed = probes.get(id).cloned().unwrap_or_default();
             let matched = state.matched.get(id).copied().flatten();
             RaftMember {
@@ -452,6 +463,7 @@ impl Consensus {
                 level: probed.level,
             }
         };
+
         let voters = state.voters.iter().map(|id| member(id, true));
         let members = voters.chain(state.learners.iter().map(|id| member(id, false))).collect();
         RaftStatus {
@@ -482,6 +494,7 @@ impl Consensus {
             }
             tokio::time::sleep(LEADER_POLL).await;
         }
+
         self.handle_clocks();
         self.0.stamper.lock().settle();
     }
@@ -503,10 +516,12 @@ impl Consensus {
         if probed.reachable {
             self.0.quarantines.handle_heard(of, self.0.clock.monotonic());
         }
+
         self.latencies().handle_round_trip(of, probed.round_trip_us.filter(|_| probed.reachable));
         if probed.reachable {
             self.latencies().handle_report(of, probed.latencies.clone(), probed.runs);
         }
+
         let is_missed = !probed.reachable;
         self.0.probes.lock().insert(of, probed);
         if is_missed {
@@ -531,6 +546,7 @@ impl Consensus {
         if !self.hears_majority() {
             return;
         }
+
         let now = self.0.clock.monotonic();
         let now_micros = cast::saturating::<i128>(now.as_micros());
         let probes = self.0.probes.lock();

@@ -21,11 +21,13 @@ impl Consensus {
         if self.deciding_level() <= bears {
             return Ok(());
         }
+
         // Seldom: what is refused is looked at once more, and described.
         let room = self.deciding_room();
         if room.level() <= bears {
             return Ok(());
         }
+
         self.space().count_refusal();
         Err(ProposeRefusal::NoRoom(Box::new(room)))
     }
@@ -33,6 +35,7 @@ impl Consensus {
     fn deciding_level(&self) -> Level {
         let now = self.0.clock.monotonic();
         let mut known = self.0.room.lock();
+
         // This master's own is at hand; it is the others' that take time.
         match known.0 {
             Some((level, at)) if now.saturating_sub(at) < LEVEL_COUNTS => {

@@ -88,6 +88,7 @@ impl Caller {
             connection.forget(number);
             return Err(self.unreachable("the connection does not drain"));
         }
+
         let unanswered = |cause: String| MeshError::Unanswered { to: self.to, cause };
         tokio::select! {
             reply = reply => reply.map_err(|_| unanswered("the connection closed".into())),
@@ -119,6 +120,7 @@ impl Caller {
         {
             return Ok(Arc::clone(connection));
         }
+
         slot.connection = None;
         let place = mesh.place(self.channel);
         let dialling = slot.dialling.get_or_insert_with(|| {
@@ -128,6 +130,7 @@ impl Caller {
             // It ends by itself, whether or not a caller still waits.
             place.spawn(async move { mesh.open(to, channel, within.max(DIAL_WITHIN)).await })
         });
+
         let dialled = dialling.await;
         slot.dialling = None;
         let link = dialled.unwrap_or_else(|error| {
@@ -158,6 +161,7 @@ impl Connection {
             closed: closed.clone(),
             _end: closed.clone().drop_guard(),
         });
+
         place.spawn(send_all(link.sender, queue, closed.clone()));
         place.spawn(receive_all(link.receiver, Arc::downgrade(&connection), closed));
         connection
@@ -206,6 +210,7 @@ async fn send_all(
             }
         }
     };
+
     tokio::select! {
         () = work => closed.cancel(),
         () = closed.cancelled() => {}
@@ -222,6 +227,7 @@ async fn receive_all(
             message = receiver.recv() => message,
             () = closed.cancelled() => break,
         };
+
         let Ok(message) = message else { break };
         let Some(connection) = connection.upgrade() else { return };
         match saltern_wire::codec::decode_bounded::<Numbered<Response>>(
@@ -235,6 +241,7 @@ async fn receive_all(
             }
         }
     }
+
     closed.cancel();
     if let Some(connection) = connection.upgrade() {
         connection.close();

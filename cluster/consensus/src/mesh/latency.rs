@@ -55,6 +55,7 @@ impl Samples {
         sorted.sort_unstable();
         let last = sorted.len().checked_sub(1)?;
         let count = cast::saturating::<u32>(sorted.len());
+
         // Of fewer than a hundred the slowest one alone says nothing: a start, a pause, a lost
         // packet.
         let beyond = (sorted.len() / 100).max(usize::from(count >= SAMPLES_MIN));
@@ -79,6 +80,7 @@ impl Latencies {
         let samples = self.own.entry(to).or_default();
         let dialled = !samples.reachable;
         samples.reachable = round_trip_us.is_some();
+
         if let Some(round_trip_us) = round_trip_us.filter(|_| !dialled) {
             samples.round_trips_us.push_back(round_trip_us);
             if samples.round_trips_us.len() > SAMPLES_MAX {
@@ -132,6 +134,7 @@ impl Latencies {
             .told
             .iter()
             .flat_map(|(from, told)| told.latencies.iter().map(|link| (*from, *link)));
+
         let mut pairs: BTreeMap<(MasterId, MasterId), RoundTrip> = BTreeMap::new();
         for (from, link) in own.chain(told) {
             let pair = pair(from, link.to);
@@ -141,6 +144,7 @@ impl Latencies {
                 pairs.insert(pair, link.round_trip);
             }
         }
+
         pairs
     }
 }
@@ -196,12 +200,14 @@ mod tests {
         latencies.handle_round_trip(FAR, Some(300));
         (1..=100).for_each(|us| latencies.handle_round_trip(FAR, Some(us)));
         assert_eq!(latencies.to(FAR), Some(RoundTrip { p50_us: 50, p99_us: 99, count: 100 }));
+
         (0..SAMPLES_MAX).for_each(|_| latencies.handle_round_trip(FAR, Some(7)));
         assert_eq!(
             latencies.to(FAR).map(|link| (link.p50_us, link.p99_us)),
             Some((7, 7)),
             "the latency has changed"
         );
+
         latencies.handle_round_trip(FAR, None);
         assert!(
             !latencies.own()[0].reachable && latencies.own()[0].round_trip.p50_us == 7,
@@ -226,6 +232,7 @@ mod tests {
         let pairs = latencies.pairs(US);
         assert_eq!(pairs[&(US, FAR)].p50_us, 90);
         assert_eq!(pairs[&(FAR, THIRD)].p50_us, 220);
+
         latencies.retain(&[THIRD].into());
         assert!(latencies.pairs(US).is_empty());
     }

@@ -135,6 +135,7 @@ impl Mesh {
         let mut callers = self.callers.lock();
         callers.retain(|(id, _), _| fresh.get(id) == addresses.get(id));
         let before = std::mem::replace(&mut *addresses, fresh);
+
         // A master that left the master list may stay in the group for a moment, and its share of
         // the CA's key is needed.
         let gone = before.into_iter().filter(|(id, _)| !addresses.contains_key(id));
@@ -167,6 +168,7 @@ impl Mesh {
             link.sender.send(channel.hello()).await?;
             Ok::<_, TransportError>(link)
         };
+
         match tokio::time::timeout(within, dial).await {
             Ok(Ok(link)) => Ok(link),
             Ok(Err(error)) => Err(unreachable(error.to_string())),

@@ -81,11 +81,13 @@ async fn accept_all(
     let farewells = Arc::new(Semaphore::new(FAREWELLS_MAX));
     let look = Arc::new(Notify::new());
     let _looks = AbortOnDropHandle::new(tasks.spawn(look_periodically(Arc::clone(&look))));
+
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             () = stop.cancelled() => return,
         };
+
         match accepted {
             Ok((from, link)) if service.admits(from) || service.hears_out(from) => {
                 let service = Arc::clone(&service);
@@ -107,6 +109,7 @@ async fn accept_all(
             Ok((from, link)) => {
                 service.note_refused(from, Unfit::Stranger);
                 tracing::warn!(%from, peer = link.peer, "refused a master that is not in the master list");
+
                 if let (Ok(place), Some(word)) =
                     (Arc::clone(&farewells).try_acquire_owned(), service.expelled(from))
                 {
@@ -137,6 +140,7 @@ async fn say_farewell(mut link: Link, word: Response) {
         if channel == Channel::Replicate {
             return None;
         }
+
         let question = link.receiver.recv().await.ok()?;
         let asked = saltern_wire::codec::decode_bounded::<Numbered<Request>>(
             &question,
@@ -145,9 +149,11 @@ async fn say_farewell(mut link: Link, word: Response) {
         .ok()?;
         let reply = Numbered { number: asked.number, deadline_ms: None, body: word };
         link.sender.send(saltern_wire::encode(&reply).into()).await.ok()?;
+
         // The peer closes the link once it has read this; closing it first might cost the answer.
         link.receiver.recv().await.ok().map(drop)
     };
+
     // Whether it hears is its own affair.
     let _ = tokio::time::timeout(Duration::from_millis(HANDSHAKE_TIMEOUT_MS), answer).await;
 }
@@ -219,6 +225,7 @@ async fn answer_all(
             }
         }
     };
+
     let receive = async move {
         let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         let answers = TaskTracker::new();
@@ -227,6 +234,7 @@ async fn answer_all(
                 &message,
                 PEER_MESSAGE_BYTES_MAX,
             );
+
             let Numbered { number, deadline_ms, body } = match asked {
                 Ok(asked) => asked,
                 Err(error) => {
@@ -235,9 +243,11 @@ async fn answer_all(
                     return;
                 }
             };
+
             if !service.admits(from) && !service.hears_out(from) {
                 return;
             }
+
             let within = Duration::from_millis(deadline_ms.unwrap_or(u64::MAX)).min(WAIT_MAX);
             let permit =
                 match tokio::time::timeout(within, Arc::clone(&permits).acquire_owned()).await {
@@ -255,11 +265,14 @@ async fn answer_all(
                         continue;
                     }
                 };
+
             let service = Arc::clone(&service);
             let replies = replies.clone();
+
             // A probe is there to tell how long a heartbeat takes.
             let others =
                 others.as_ref().filter(|_| !matches!(body, Request::Raft(_) | Request::Probe));
+
             let answer = async move {
                 let body: Response = service.answer(from, body).await;
                 let _ = replies
@@ -269,12 +282,14 @@ async fn answer_all(
                     .await;
                 drop(permit);
             };
+
             match others {
                 Some(others) => answers.spawn_on(answer, others),
                 None => answers.spawn(answer),
             };
         }
     };
+
     tokio::select! {
         () = send => {}
         () = receive => {}

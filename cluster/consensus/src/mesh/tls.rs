@@ -92,6 +92,7 @@ impl TlsMesh {
         let Some(source) = self.source else {
             return TcpStream::connect((address.host(), address.port())).await;
         };
+
         let mut failed = None;
         for to in tokio::net::lookup_host((address.host(), address.port())).await? {
             let socket = match (source, to) {
@@ -108,6 +109,7 @@ impl TlsMesh {
                 Err(error) => failed = Some(error),
             }
         }
+
         let none =
             || std::io::Error::other(format!("{address} has no address that {source} can reach"));
         Err(failed.unwrap_or_else(none))
@@ -168,12 +170,14 @@ async fn handshake_all(
         places: HANDSHAKES_MAX,
         per_address: HANDSHAKES_PER_ADDRESS_MAX,
     });
+
     let failed = FailedHandshakes::default();
     loop {
         let connection = tokio::select! {
             connection = listener.accept() => connection,
             () = stop.cancelled() => return,
         };
+
         let (stream, from) = match connection {
             Ok(connection) => connection,
             Err(error) => {
@@ -183,6 +187,7 @@ async fn handshake_all(
                 continue;
             }
         };
+
         let Some(unproven) = limiter.enter(from.ip()) else { continue };
         let mesh = mesh.clone();
         let accepted = accepted.clone();
@@ -194,6 +199,7 @@ async fn handshake_all(
                 () = unproven.cut() => return,
             };
             drop(unproven);
+
             match shaken {
                 Ok(Ok(link)) => {
                     let _ = accepted.send(link).await;

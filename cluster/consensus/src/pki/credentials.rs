@@ -164,6 +164,7 @@ impl Credentials {
         let Some(master_json) = text(MASTER_FILE)? else {
             return Err(CredentialsError::Absent { dir: dir.into() });
         };
+
         let file: MasterFile = serde_json::from_str(&master_json).map_err(|error| {
             malformed(dir, MASTER_FILE, format!("it is not this build's format: {error}"))
         })?;
@@ -174,6 +175,7 @@ impl Credentials {
             );
             return Err(malformed(dir, MASTER_FILE, cause));
         }
+
         let required = |name: &str| {
             text(name)?.ok_or_else(|| malformed(dir, name, "the file is missing".into()))
         };
@@ -189,6 +191,7 @@ impl Credentials {
             certificate_from_pem(name, text)
                 .map_err(|error: PkiError| malformed(dir, name, error.to_string()))
         };
+
         let unread = |(path, cause)| CredentialsError::Malformed { path, cause };
         let mut credentials = Self {
             cluster: file.cluster,
@@ -209,6 +212,7 @@ impl Credentials {
             state_secret,
             master_list: file.master_list,
         };
+
         credentials.check().map_err(|(name, cause)| malformed(dir, name, cause))?;
         match credentials.kept_master_list(disk, dir) {
             Ok(kept) => credentials.master_list = kept.unwrap_or(credentials.master_list),
@@ -216,6 +220,7 @@ impl Credentials {
                 tracing::warn!(cause = error.to_string(), "the saved master list is ignored")
             }
         }
+
         Ok(credentials)
     }
 
@@ -266,6 +271,7 @@ impl Credentials {
             certificate: self.certificate.clone(),
             master_list: self.master_list.clone(),
         };
+
         let public = serde_json::to_string_pretty(&file)
             .map_err(|error| malformed(dir, MASTER_FILE, error.to_string()))?;
         let identity = Zeroizing::new(hex::encode(self.identity.seed().as_slice()));
@@ -277,6 +283,7 @@ impl Credentials {
             self.tls_certificate_pem.as_str(),
             public.as_str(),
         ];
+
         let write = |name: &&'static str, content: &str| {
             let path = dir.join(name);
             let written = disk.replace(&path, format!("{}\n", content.trim_end()).as_bytes());
@@ -288,6 +295,7 @@ impl Credentials {
             .and_then(|()| {
                 FILES.iter().zip(contents).try_for_each(|(name, content)| write(name, content))
             });
+
         if stored.is_err() {
             for written in FILES.iter().chain([&SHARES_FILE]) {
                 // The first error is the one to report; a file that cannot be removed has no marker
@@ -295,6 +303,7 @@ impl Credentials {
                 let _ = disk.remove(&dir.join(written));
             }
         }
+
         stored
     }
 
@@ -322,6 +331,7 @@ impl Credentials {
                 "the certificate in master.json is for another key or master".into(),
             ));
         }
+
         self.master_list
             .verify(&self.ca)
             .map_err(|error| (MASTER_FILE, format!("the master list: {error}")))?;
@@ -331,12 +341,14 @@ impl Credentials {
         if certified_key(&self.tls_certificate) != Some(own) {
             return Err((TLS_FILE, "it is not a certificate of the key in identity.key".into()));
         }
+
         if peer_master_id(self.cluster, &self.tls_certificate) != Some(self.master) {
             return Err((
                 TLS_FILE,
                 format!("it does not name master {} of this cluster", self.master),
             ));
         }
+
         Ok(())
     }
 }

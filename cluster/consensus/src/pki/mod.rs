@@ -179,6 +179,7 @@ impl Bearer<'_> {
                 names.push(address.host().to_owned());
             }
         }
+
         let mut parameters = CertificateParams::new(names).map_err(refuse(&name))?;
         parameters.distinguished_name = common_name(&name);
         endless(&mut parameters);

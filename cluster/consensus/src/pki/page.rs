@@ -43,6 +43,7 @@ pub fn certificate(
             made
         }
     };
+
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes())
         .map_err(|error| wrong(format!("no private key: {error}")))?;
     let chain: Result<Vec<CertificateDer<'static>>, _> =
@@ -53,6 +54,7 @@ pub fn certificate(
             "it holds no certificate: put it and those of its issuers behind the key".into(),
         ));
     }
+
     let key = any_supported_type(&key).map_err(|error| wrong(error.to_string()))?;
     let both = CertifiedKey::new(chain, key);
     both.keys_match()
@@ -100,8 +102,10 @@ mod tests {
         let made = certificate(&SystemDisk, home.path(), &hosts).expect("made");
         let again = certificate(&SystemDisk, home.path(), &["other".to_owned()]).expect("held");
         assert_eq!(made.cert, again.cert, "a browser that was told to believe it still does");
+
         let file = home.path().join(PAGE_FILE);
         let whole = std::fs::read_to_string(&file).expect("written");
+
         let (key, chain) =
             whole.split_at(whole.find("-----BEGIN CERTIFICATE").expect("behind the key"));
         let other = make(&hosts).expect("made");
@@ -119,6 +123,7 @@ mod tests {
             assert!(refused.contains(words) && refused.contains(PAGE_FILE), "{refused}");
             assert_eq!(std::fs::read_to_string(&file).expect("still there"), text);
         }
+
         let certbots = format!("{chain}{key}");
         std::fs::write(&file, certbots).expect("written");
         certificate(&SystemDisk, home.path(), &hosts).expect("the order does not matter");

@@ -220,6 +220,7 @@ impl Keyring {
         if kept.iter().any(|held| held.epoch == epoch && held.secret == *secret) {
             return Ok(());
         }
+
         let mut next = kept.clone();
         next.retain(|held| held.epoch != epoch || Some(&held.secret) != superseded);
         next.push(Kept { epoch, secret: secret.clone() });
@@ -230,6 +231,7 @@ impl Keyring {
         if let Some((disk, dir)) = self.home.get() {
             disk.replace(&dir.join(self.file), render(&next).as_bytes())?;
         }
+
         *kept = next;
         Ok(())
     }
@@ -258,6 +260,7 @@ impl Keyring {
         if held.as_slice() == text.as_bytes() {
             return Ok(());
         }
+
         // What the file held is in the ring's file before it is overwritten here.
         let all = self.kept.lock().clone();
         disk.replace(&dir.join(RING_FILE), render(&all).as_bytes())?;
@@ -318,10 +321,12 @@ mod tests {
         let held =
             |number| Keyring::load_shares(&*disk, dir.path()).expect("read").candidate(number);
         assert_eq!((held(1), held(2)), (Some(first.to_bytes()), Some(second.to_bytes())));
+
         ring.retain(&|number| number >= 2).expect("forgotten");
         assert_eq!((held(1), held(2), ring.candidate(1)), (None, Some(second.to_bytes()), None));
         let text = std::fs::read_to_string(dir.path().join(SHARES_FILE)).expect("there");
         assert!(!text.contains(&hex::encode(first.to_bytes().as_slice())), "{text}");
+
         Keyring::of_shares(None).store(&*disk, dir.path()).expect("a fresh master holds none");
         assert!(!dir.path().join(SHARES_FILE).exists());
     }
@@ -335,6 +340,7 @@ mod tests {
             None,
             "a master that missed the rotation knows that it did"
         );
+
         ring.keep(1, &secret(2)).expect("kept");
         ring.keep(1, &secret(2)).expect("again");
         assert_eq!(
@@ -366,11 +372,14 @@ mod tests {
         let ring = Keyring::new(&secret(1));
         ring.keep_in(Arc::clone(&disk), dir.path());
         ring.keep(1, &secret(2)).expect("kept");
+
         // Killed here: the file with the one in force still has the old one.
         let again = Keyring::load(&secret(1), &*disk, dir.path()).expect("read");
         assert_eq!(again.in_force(&ca_under(2)), Some(secret(2)));
+
         again.keep_in(Arc::clone(&disk), dir.path());
         again.note_in_force(&secret(2)).expect("noted");
+
         // Killed here: the old one is only in the ring's file.
         let again = Keyring::load(&secret(2), &*disk, dir.path()).expect("read");
         assert_eq!(

@@ -176,6 +176,7 @@ mod tests {
             set: LogicalTime::ZERO,
             by: "root".into(),
         };
+
         let value = SealedValue { epoch: 0, key: PublicKey([2; 32]), bytes: Vec::new() };
 
         let result = keys.open(&SealedSecret { record, value });

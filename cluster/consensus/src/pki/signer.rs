@@ -195,6 +195,7 @@ impl Signable {
                         held.0, held.1
                     )));
                 }
+
                 let setting = state.settings().auth_max_stale_seconds;
                 if newest.age_seconds_max != setting {
                     return Err(CaError::Rejected(format!(
@@ -202,6 +203,7 @@ impl Signable {
                         newest.age_seconds_max
                     )));
                 }
+
                 Ok(Signed::message(newest))
             }
         }

@@ -27,6 +27,7 @@ fn credentials(authority: &Authority, master: u64) -> Credentials {
         Endpoints { fanout: at(4505), session: at(4506), mesh: at(4510), api: at(4511) };
     let identity = Identity::from_seed([100 + u8::try_from(master).expect("small"); 32]);
     let master = MasterId(master);
+
     let public_key = identity.public_key();
     let name = format!("m{master}");
     let certificate = authority.certify(master, &name, public_key, 1);
@@ -42,6 +43,7 @@ fn credentials(authority: &Authority, master: u64) -> Credentials {
         public_key,
         role: saltern_wire::master::Role::Voter,
     };
+
     let masters = vec![record];
     let master_list = MasterList {
         cluster: CLUSTER,
@@ -51,6 +53,7 @@ fn credentials(authority: &Authority, master: u64) -> Credentials {
         succeeds: vec![],
         retired: vec![],
     };
+
     let ca_certificate_pem = authority.certificate_pem().expect("issued");
     let tls_certificate_pem =
         authority.tls_certificate_pem(master, &public_key, &endpoints).expect("issued");
@@ -93,6 +96,7 @@ async fn meet(
         let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first().cloned());
         Ok::<_, String>(shown.and_then(|certificate| peer_master_id(CLUSTER, &certificate)))
     };
+
     let dial = async {
         let mut stream = TlsConnector::from(Arc::new(client))
             .connect(name, near)
@@ -103,6 +107,7 @@ async fn meet(
         assert_eq!(byte, 42);
         Ok::<_, String>(())
     };
+
     let (served, dialled) = tokio::join!(serve, dial);
     dialled?;
     served
@@ -201,6 +206,7 @@ fn what_is_signed_elsewhere_makes_the_same_certificate() {
         public_key: &public_key,
         endpoints: &endpoints,
     };
+
     let message = bearer.tls_message(&ca.public_key()).expect("worked out");
     let signature = ca.key().sign_alone(&message);
     assert_eq!(
@@ -227,6 +233,7 @@ impl Disk for Directory {
                 format!("{}: no space left", path.display()),
             ));
         }
+
         self.files.lock().insert(path.into(), bytes.into());
         Ok(())
     }
@@ -256,6 +263,7 @@ fn what_is_stored_is_loaded_and_nothing_else() {
         Credentials::load(&disk, dir),
         Err(credentials::CredentialsError::Absent { .. })
     ));
+
     let one = credentials(&authority(1), 1);
     one.store(&disk, dir).expect("stored");
     let loaded = Credentials::load(&disk, dir).expect("loaded");
@@ -278,6 +286,7 @@ fn what_is_stored_is_loaded_and_nothing_else() {
             Some(content) => disk.replace(&dir.join(name), content.as_bytes()).expect("replaced"),
             None => disk.remove(&dir.join(name)).expect("removed"),
         }
+
         let error = Credentials::load(&disk, dir).expect_err(name).to_string();
         assert!(
             error.starts_with(&format!("data/{name}: ")) && error.lines().count() == 1,
@@ -312,6 +321,7 @@ async fn strangers_who_say_nothing_keep_no_master_out() {
             Arc::new(|master| tls_name(CLUSTER, master)),
         )
     };
+
     let port = std::net::TcpListener::bind("127.0.0.1:0")
         .expect("a free port")
         .local_addr()
@@ -319,6 +329,7 @@ async fn strangers_who_say_nothing_keep_no_master_out() {
         .port();
     let address = Address::new("127.0.0.1", port);
     let mut listener = mesh_of(1).listen(&address).await.expect("listens");
+
     let mut silent = Vec::new();
     for stranger in 0..200_u32 {
         let socket = tokio::net::TcpSocket::new_v4().expect("socket");
@@ -328,7 +339,9 @@ async fn strangers_who_say_nothing_keep_no_master_out() {
             socket.connect(([127, 0, 0, 1], port).into()).await.expect("accepted by the kernel"),
         );
     }
+
     let dialled = mesh_of(2);
+
     // A master that had to wait behind a stranger would wait until the stranger's handshake times
     // out.
     let strangers_time =

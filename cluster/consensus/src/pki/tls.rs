@@ -62,6 +62,7 @@ pub fn mesh_client(credentials: &Credentials) -> Result<ClientConfig, PkiError> 
             vec![credentials.tls_certificate.clone()],
             private_key(credentials),
         )?;
+
     config.resumption = rustls::client::Resumption::disabled();
     config.alpn_protocols = vec![ALPN_MESH.to_vec()];
     Ok(config)
@@ -178,6 +179,7 @@ impl ServerCertVerifier for Pinned {
         let Some(ca) = intermediates.iter().find(pinned) else {
             return Err(Error::InvalidCertificate(CertificateError::UnknownIssuer));
         };
+
         // Every certificate under this CA belongs to a master, so the name to check is the one that
         // it bears for the mesh: the host name through which a joiner came (an address, a balancer)
         // proves nothing more.
@@ -185,6 +187,7 @@ impl ServerCertVerifier for Pinned {
         else {
             return Err(Error::InvalidCertificate(CertificateError::NotValidForName));
         };
+
         let name = ServerName::try_from(name)
             .map_err(|_| Error::InvalidCertificate(CertificateError::NotValidForName))?;
         let mut roots = RootCertStore::empty();

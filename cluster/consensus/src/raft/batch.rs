@@ -90,6 +90,7 @@ impl Queues {
             first = self.control.recv() => batch.push(first?),
             first = self.bulk.recv() => rest.push(first?),
         }
+
         let mut bytes: usize = batch.iter().chain(&rest).map(|waiting| waiting.logged.len()).sum();
         for (queue, into) in [(&mut self.control, &mut batch), (&mut self.bulk, &mut rest)] {
             while into.len() < ENTRIES_MAX / 2 && bytes < BYTES_MAX {
@@ -98,7 +99,9 @@ impl Queues {
                 into.push(waiting);
             }
         }
+
         batch.append(&mut rest);
+
         // A caller that gave up was told that the outcome is unknown, so its proposal may be
         // dropped.
         batch.retain(|waiting| !waiting.answer.is_closed());
@@ -118,9 +121,11 @@ async fn run(raft: Raft, mut queues: Queues) {
             () = &mut under_way, if waits => continue,
             batch = queues.next(), if !waits => batch,
         };
+
         let Some(batch) = batch else { break };
         let Some(last) = batch.last() else { continue };
         under_way.set(overdue(last.logged.mark()).fuse());
+
         let entries: Vec<_> =
             batch.into_iter().map(|waiting| waiting.logged.for_writer(waiting.answer)).collect();
         match raft.client_write_many(entries.clone()).await {
@@ -130,6 +135,7 @@ async fn run(raft: Raft, mut queues: Queues) {
                 .for_each(|entry| entry.answer(Err(GroupError::Stopped(fatal.to_string())))),
         }
     }
+
     while landing.next().await.is_some() {}
 }
 
@@ -202,6 +208,7 @@ mod tests {
         for answered in waiting {
             heard.push(answered.await.expect("an answer"));
         }
+
         assert!(
             heard[..2].iter().all(|heard| matches!(heard, Err(GroupError::NotLeader(None)))),
             "{heard:?}"

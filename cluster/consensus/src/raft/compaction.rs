@@ -50,10 +50,12 @@ impl Group {
             behind: self.log.bytes_after(snapshot),
             leaving: self.log.index_leaving(self.config.log_keep_bytes),
         };
+
         let due = size.due(self.config.log_compact_bytes);
         if due.snapshot {
             self.snapshot().await?;
         }
+
         if let Some(upto) = due.purge {
             self.raft
                 .trigger()
@@ -61,6 +63,7 @@ impl Group {
                 .await
                 .map_err(|error| GroupError::Stopped(error.to_string()))?;
         }
+
         Ok(due)
     }
 

@@ -91,6 +91,7 @@ pub fn extent(log: &Log<LogRecord>, state: &Tables) -> Result<Extent, ForceNewCl
         .map(|bytes| unpack(&bytes))
         .transpose()
         .map_err(unreadable("the membership"))?;
+
     let mut membership = held.map(|held| held.membership().clone()).unwrap_or_default();
     let mut last_stamp = LogicalTime::ZERO;
     each(log, state.applied_index() + 1, |entry| {
@@ -105,6 +106,7 @@ pub fn extent(log: &Log<LogRecord>, state: &Tables) -> Result<Extent, ForceNewCl
         }
         Ok(())
     })?;
+
     let last = end(log, state)?;
     let ids = |ids: Vec<u64>| ids.into_iter().map(MasterId).collect();
     Ok(Extent {
@@ -177,6 +179,7 @@ pub fn carry_on(
     let extent = extent(log, state)?;
     let term = extent.term.max(extent.last_term) + 1;
     synced(|done| log.save_vote(pack(&Vote::new(term, alone.0)), done))?;
+
     if log.last_index().or(log.purged().map(|purged| purged.index)).unwrap_or(0)
         < state.applied_index()
     {
@@ -184,6 +187,7 @@ pub fn carry_on(
         // goes on behind it, as it does when a core starts.
         begin(log, state)?;
     }
+
     let leader = LeaderIdOf::<Types>::new(term, alone.0).to_committed();
     let nodes = BTreeMap::from([(alone.0, openraft::impls::BasicNode::new(mesh.to_string()))]);
     let membership =
@@ -193,6 +197,7 @@ pub fn carry_on(
                 cause: error.to_string(),
             }
         })?;
+
     let at = |offset| LogId::new(leader.clone(), extent.last + offset);
     let proposals =
         force_new_cluster.into_iter().map(|proposal| EntryPayload::Normal(Logged::new(proposal)));

@@ -167,6 +167,7 @@ impl Group {
         let raft_config = raft_config(&config)
             .validate()
             .map_err(|error| GroupError::Config(error.to_string()))?;
+
         let meters = Arc::new(Meters::default());
         let network = NetworkFactory::new(
             Arc::clone(&mesh),
@@ -174,6 +175,7 @@ impl Group {
             Arc::clone(&clock),
             Arc::clone(&meters),
         );
+
         let raft_log = RaftLog::new(log.clone(), machine.disk_work().clone());
         let raft = Raft::new(id.0, Arc::new(raft_config), network, raft_log, machine.clone())
             .await
@@ -186,6 +188,7 @@ impl Group {
             Arc::clone(&leader_contact),
             Arc::clone(&clock),
         ));
+
         let guard = RestartGuard::start(
             &raft,
             metrics_view.clone(),
@@ -194,6 +197,7 @@ impl Group {
             clock,
         )
         .await;
+
         let guard = guard.map_err(|error| GroupError::Stopped(error.to_string()))?;
         let service = RaftService::new(
             raft.clone(),
@@ -203,6 +207,7 @@ impl Group {
             Arc::clone(&leader_contact),
             guard,
         );
+
         let batcher = ProposalBatcher::start(raft.clone());
         Ok((
             Self {
@@ -229,6 +234,7 @@ impl Group {
         {
             return Ok(());
         }
+
         let members = BTreeMap::from([(id.0, openraft::impls::BasicNode::new(mesh.to_string()))]);
         self.raft
             .initialize(members)
@@ -340,6 +346,7 @@ impl Group {
     pub fn leader_state(&self) -> LeaderState {
         let metrics = self.metrics_view.metrics();
         let Leading { leader, is_self, term, quorum_age, .. } = Leading::of(&metrics);
+
         let membership = metrics.membership_config.membership();
         let ids = |ids: Vec<u64>| ids.into_iter().map(MasterId).collect::<BTreeSet<_>>();
         let matched = metrics.replication.iter().flatten();

@@ -81,6 +81,7 @@ impl LeaderContact {
     /// A leader is heard.
     pub(super) fn hear(&self, word: Word) {
         let now = self.clock.monotonic();
+
         // A note that is dropped because a reader holds the lock makes the copy look older for a
         // moment.
         let mut told = self.told.try_lock();
@@ -94,6 +95,7 @@ impl LeaderContact {
                 self.since.send_replace(now);
             }
         }
+
         self.at.fetch_max(cast::nanos(now), Ordering::AcqRel);
         if let (Some(mut told), Some(committed)) = (told, word.committed) {
             told.note(committed, word.at, self.silence_max / NOTES_A_LEASE);
@@ -191,6 +193,7 @@ mod tests {
         assert_eq!(told.current(9), None);
         assert_eq!(told.current(10), Some(at(100)));
         assert_eq!(told.current(29), Some(at(150)));
+
         told.note(30, at(250), APART);
         assert_eq!(told.current(30), Some(at(250)), "nothing was committed in between");
         told.forget();
@@ -202,6 +205,7 @@ mod tests {
         let mut told = CommitNotes::default();
         told.note(10, at(0), APART);
         assert_eq!(told.current(10), Some(at(0)));
+
         for beat in 1..1_000 {
             told.note(10 + beat, at(beat * 50), APART);
             assert_eq!(told.current(10), (beat < 64).then_some(at(0)));
@@ -241,6 +245,7 @@ mod tests {
         drop(reader);
         assert_eq!(leader_contact.heard(), Heard { at: at(70), since: at(10) });
         assert_eq!(leader_contact.current(5), Some(at(10)), "a dropped note makes nothing younger");
+
         tokio::time::sleep(at(100)).await;
         leader_contact.hear(leader_contact.word(None));
         assert_eq!(leader_contact.heard(), Heard { at: at(170), since: at(170) });

@@ -107,7 +107,9 @@ impl RaftLogReader<Types> for RaftLog {
                 if start >= end {
                     return Ok(None);
                 }
+
                 let piece = log.read_piece(start, end).await?;
+
                 // The reader finds less than was asked for, and stops.
                 let next = piece.last().map_or(end, |entry| entry.log_id.index() + 1);
                 Ok::<_, io::Error>(Some((
@@ -185,6 +187,7 @@ impl RaftLogStorage<Types> for RaftLog {
                 let _ = mark.send(());
             }
         };
+
         self.log.append(records, Box::new(done));
         Ok(())
     }

@@ -192,10 +192,12 @@ impl Machine {
                 self.disk_work.run_apply(work).await?
             };
         }
+
         let work = move || {
             io::Result::Ok((machine.apply_items(&items(&machine.state, &entries)?)?, entries))
         };
         let (applied, entries) = self.disk_work.run_apply(work).await??;
+
         // From here: a thread of lower priority would give way to each of the many tasks that it
         // wakes.
         Ok(self.tell(&entries, &applied))
@@ -210,6 +212,7 @@ impl Machine {
         // Before any answer is sent: a writer finds its write applied and need not wait for it.
         self.applied.send_replace(self.state.applied_index());
         self.subscribers.send(applied);
+
         let mut answers = Vec::with_capacity(entries.len());
         for (entry, applied) in entries.iter().zip(applied) {
             let answer = logged(entry).map(|_| applied.applied.clone());
@@ -221,6 +224,7 @@ impl Machine {
             }
             answers.push(written);
         }
+
         answers
     }
 
@@ -255,6 +259,7 @@ impl Machine {
             .map(|bytes| unpack(&bytes))
             .transpose()
             .map_err(io::Error::other)?;
+
         let membership = self
             .state
             .membership()
@@ -318,6 +323,7 @@ fn pieces(ready: Vec<EntryResponder<Types>>) -> Vec<Vec<EntryResponder<Types>>> 
     for (entry, responder) in ready {
         let len = logged(&entry).map_or(0, Logged::len);
         bytes += len;
+
         match pieces.last_mut().filter(|_| bytes <= APPLY_BYTES_MAX) {
             Some(piece) => piece.push((entry, responder)),
             None => {
@@ -326,6 +332,7 @@ fn pieces(ready: Vec<EntryResponder<Types>>) -> Vec<Vec<EntryResponder<Types>>> 
             }
         }
     }
+
     pieces
 }
 
@@ -355,6 +362,7 @@ impl RaftStateMachine<Types> for Machine {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -390,6 +398,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
         loop {
             // It costs room before the log that it covers gives some back.
             self.space.wait_for(Level::Low).await;
+
             let state = Arc::clone(&self.state);
             let snapshots = Arc::clone(&self.snapshots);
             match self.disk_work.run(move || snapshots.create(&state)).await? {

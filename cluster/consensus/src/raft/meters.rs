@@ -88,6 +88,7 @@ impl Meters {
     pub fn read(&self, now: Duration) -> Metered {
         let mut longest = self.longest.lock();
         longest.turn(now);
+
         Metered {
             heartbeat_longest: longest.now.max(longest.before),
             heartbeats_unanswered: self.unanswered.load(Ordering::Relaxed),
@@ -110,6 +111,7 @@ mod tests {
         meters.answered(second, Duration::from_millis(9));
         meters.answered(second * 2, Duration::from_millis(3));
         assert_eq!((longest(3), longest(29)), (Duration::from_millis(9), Duration::from_millis(9)));
+
         meters.answered(second * 31, Duration::from_millis(4));
         assert_eq!(longest(32), Duration::from_millis(9), "of the window before");
         meters.answered(second * 62, Duration::from_millis(2));

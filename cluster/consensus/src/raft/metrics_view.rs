@@ -55,6 +55,7 @@ impl MetricsView {
         let copy = Arc::clone(&copied);
         let (tell, changed) = watch::channel(());
         let (tell_of_leader, leader_changed) = watch::channel(());
+
         // Ends with the core.
         tokio::spawn(async move {
             while metrics.changed().await.is_ok() {
@@ -70,6 +71,7 @@ impl MetricsView {
                 }
             }
         });
+
         Self { copied, changed, leader_changed }
     }
 
@@ -120,6 +122,7 @@ impl Leading {
     pub(super) fn of(metrics: &Metrics) -> Self {
         let is_self = metrics.current_leader == Some(metrics.id) && metrics.state.is_leader();
         let mut sets = metrics.membership_config.membership().get_joint_config().iter();
+
         // The only voter is its own majority at any time; no peer acknowledges its heartbeats,
         // because it sends none.
         let alone = is_self && sets.all(|voters| voters.len() == 1 && voters.contains(&metrics.id));

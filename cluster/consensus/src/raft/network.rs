@@ -169,6 +169,7 @@ impl Network {
         let clock = Arc::clone(&self.clock);
         let meters = Arc::clone(&self.meters);
         let matching = rpc.prev_log_id.clone();
+
         // A task of its own, so that the heartbeat is still measured if openraft cancels the call.
         let beat = tokio::spawn(async move {
             let sent = clock.monotonic();
@@ -184,6 +185,7 @@ impl Network {
             }
             answer
         });
+
         let answer: AppendEntriesResponse<Types> = beat.await.unwrap_or_else(|error| {
             Err(broken(format!("a heartbeat ended early: {error}")).into())
         })?;
@@ -197,6 +199,7 @@ impl Network {
     ) -> Result<Vote, StreamingError<Types>> {
         let finish = RaftCall::SnapshotFinish { vote: pack(vote), meta: pack(&snapshot.meta) };
         let Self { to, mesh, machine, clock, meters, .. } = self;
+
         let files = &snapshot.snapshot;
         let pace = Mutex::default();
         let shipped =
@@ -241,12 +244,14 @@ impl RaftNetworkV2<Types> for Network {
                     Box::pin(input.then(move |rpc| network.beat(rpc, interval)));
                 return Ok(beats);
             }
+
             let mut input = piggyback(input, Arc::clone(&self.clock));
             if self.stream.get_mut().is_some() {
                 let slot = self.stream.get_mut();
                 let stream: BoxStream<'s, _> = Box::pin(pipeline(slot, input));
                 return Ok(stream);
             }
+
             // openraft waits out its back-off inside the stream of requests, before the first:
             // dialling without waiting for one would call a master that refuses connections again
             // and again without any pause.
@@ -254,6 +259,7 @@ impl RaftNetworkV2<Types> for Network {
                 let nothing: BoxStream<'s, _> = Box::pin(futures::stream::empty());
                 return Ok(nothing);
             };
+
             let within = (option.hard_ttl() * 4).max(DIAL_WITHIN);
             let link = self
                 .mesh
@@ -349,6 +355,7 @@ where
                 *self.slot = self.link.take();
                 return None;
             }
+
             let link = self.link.as_mut()?;
             let waiting = self.in_flight > 0;
             tokio::select! {

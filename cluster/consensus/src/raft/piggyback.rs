@@ -55,6 +55,7 @@ pub(super) fn piggyback(
         followed_closely: 0,
         commit_sent: (0, Duration::ZERO),
     };
+
     Box::pin(futures::stream::unfold(state, |mut state| async move {
         Some((state.next().await?, state))
     }))
@@ -66,6 +67,7 @@ impl<S: Stream<Item = Append> + Unpin> Piggyback<S> {
         let Some(commit) = append.leader_commit.as_ref().map(|commit| commit.index()) else {
             return Some(append);
         };
+
         let another_follows =
             append.entries.last().is_some_and(|last| last.log_id.index() > commit);
         let (sent, sent_at) = self.commit_sent;
@@ -76,6 +78,7 @@ impl<S: Stream<Item = Append> + Unpin> Piggyback<S> {
         } else {
             self.commit_sent = (commit, now);
         }
+
         Some(append)
     }
 
@@ -94,6 +97,7 @@ impl<S: Stream<Item = Append> + Unpin> Piggyback<S> {
         } else {
             self.followed_closely = 0;
         }
+
         Some(append)
     }
 }
@@ -117,9 +121,11 @@ mod tests {
                     payload: EntryPayload::Blank,
                 });
             }
+
             let leader_commit = Some(openraft::testing::log_id::<Types>(1, 1, number.div_ceil(2)));
             Append { vote: Vote::new(1, 1), prev_log_id: None, entries, leader_commit }
         });
+
         let open = Box::pin(appends.chain(futures::stream::pending()));
         let sent = piggyback(open, Arc::new(SystemClock::new()))
             .take_until(tokio::time::sleep(Duration::from_secs(1)));

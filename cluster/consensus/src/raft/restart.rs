@@ -93,10 +93,12 @@ impl RestartGuard {
             raft.runtime_config().elect(true);
             return Ok(Arc::new(Self { peers: Mutex::new(None), clock }));
         }
+
         let peers = PeerLogs { pending: voters.clone(), ..PeerLogs::default() };
         let guard = Arc::new(Self { peers: Mutex::new(Some(peers)), clock });
         let running = Arc::clone(&guard);
         let raft = raft.clone();
+
         // Ends when this master has caught up, or with the core.
         tokio::spawn(async move {
             // A pre-vote changes nothing, and every version answers it with the end of its log.
@@ -107,6 +109,7 @@ impl RestartGuard {
                 () = running.catch_up(&raft, &metrics_view, &leader_contact, &question) => {}
             }
         });
+
         Ok(guard)
     }
 
@@ -141,6 +144,7 @@ impl RestartGuard {
                 ASK_WITHIN,
             )
             .await;
+
             if let Some(peers) = self.peers.lock().as_mut() {
                 match answer {
                     Ok(answer) => {
@@ -149,6 +153,7 @@ impl RestartGuard {
                     Err(_) => peers.handle_silence(voter),
                 }
             }
+
             tokio::time::sleep(ASK_EVERY).await;
         }
     }
@@ -169,6 +174,7 @@ impl RestartGuard {
                 *self.peers.lock() = None;
                 return raft.runtime_config().elect(true);
             }
+
             raft.runtime_config().elect(self.may_elect(own.last_log_id.as_ref()));
             tokio::time::sleep(LOOK_EVERY).await;
         }
@@ -250,6 +256,7 @@ mod tests {
                 && !peers.may_elect(Some(&entry(4, 200)), START)
         );
         assert!(peers.may_elect(Some(&shorter), HEARD_FOR), "the voter has died");
+
         peers.handle_answer(MasterId(1), Some(entry(5, 90)), HEARD_FOR);
         assert!(!peers.may_elect(Some(&shorter), HEARD_FOR));
         peers.handle_answer(MasterId(1), Some(entry(5, 90)), PREFERRED_FOR);

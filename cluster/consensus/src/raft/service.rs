@@ -103,6 +103,7 @@ impl RaftService {
                 if !rpc.entries.is_empty() {
                     return Err("entries come in streams of their own".into());
                 }
+
                 self.guard.admit_leader(&rpc.vote, rpc.leader_commit.as_ref())?;
                 let word = self.leader_contact.word(committed_of_its_own(&rpc));
                 let answer = self.take_heartbeat(rpc).await?;
@@ -154,11 +155,13 @@ impl RaftService {
         let vote = rpc.vote.clone();
         let answer = self.raft.append_entries(rpc);
         let (tell, told) = oneshot::channel();
+
         // If the disk was faster, the receiver is gone.
         let look = self.raft.external_request(move |state| {
             let _ = tell.send(*state.vote_ref() == vote);
         });
         tokio::pin!(answer);
+
         // The core takes both in this order, and a new vote is on the disk before it takes anything
         // else.
         let follows = tokio::select! {
@@ -166,6 +169,7 @@ impl RaftService {
             answer = &mut answer => return answer.map_err(text),
             follows = async { look.await.map_err(text)?; told.await.map_err(text) } => follows?,
         };
+
         // A refusal waits for no disk, and is there by now.
         match answer.as_mut().now_or_never() {
             Some(answer) => answer.map_err(text),
@@ -181,6 +185,7 @@ impl RaftService {
         if room.free_bytes.saturating_sub(bytes) < room.reserve_bytes / 2 {
             return Err(format!("a snapshot of {bytes} bytes does not fit: {room}"));
         }
+
         let id = manifest.id.clone();
         let all = manifest.bytes();
         let snapshots = Arc::clone(&self.snapshots);
@@ -244,10 +249,12 @@ impl RaftService {
                 tracing::debug!(%from, cause, "entries are not taken");
                 return tokio::time::sleep(SPENT_PAUSE).await;
             }
+
             let (queue, requests) = mpsc::channel(APPENDS_QUEUED_MAX);
             let requests = tokio_stream(requests);
             let results = self.raft.stream_append(requests);
             tokio::pin!(results);
+
             // What the requests said that the core has not taken yet. Results come in their order,
             // one for each.
             let mut words = VecDeque::new();

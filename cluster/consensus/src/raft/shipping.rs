@@ -149,6 +149,7 @@ impl Pace {
         if self.paid > now {
             return Some(self.paid - now);
         }
+
         // What was not used in the last second is lost: a burst is one second long at most.
         let from = self.paid.max(now.saturating_sub(Duration::from_secs(1)));
         self.paid = from + Duration::from_secs_f64(bytes as f64 / rate as f64);
@@ -171,6 +172,7 @@ mod tests {
                 Some(pause) => now += pause.min(PAUSE_MAX),
             }
         }
+
         assert!(
             (40..=45).contains(&sent),
             "{sent} MiB in ten seconds at 4 MiB/s, and one second's burst"

@@ -32,14 +32,17 @@ pub(super) async fn run(
 ) {
     let heartbeat = Duration::from_millis(raft.config().heartbeat_interval);
     let election = Duration::from_millis(raft.config().election_timeout_min);
+
     // openraft counts a follower's election timeout from the end of this.
     let leader_lease = Duration::from_millis(raft.config().election_timeout_max);
+
     let mut last_log = None;
     let mut idle_beats = 0_u32;
     let mut leader_changes = metrics.leader_changes();
     loop {
         let leading = metrics.leading();
         let leads = leading.is_self && leading.quorum_age.is_some_and(|age| age < election);
+
         // Half a timeout early: the core hears of its leader before `contact` does.
         let until_election =
             (contact.heard().at + leader_lease + election / 2).saturating_sub(clock.monotonic());
@@ -48,9 +51,11 @@ pub(super) async fn run(
         if leading.is_stopped || (leads && raft.trigger().heartbeat().await.is_err()) {
             return;
         }
+
         let log = metrics.metrics().last_log_index;
         idle_beats = if leads && log == last_log { idle_beats.saturating_add(1) } else { 0 };
         last_log = log;
+
         let pause = async {
             if idle_beats >= IDLE_AFTER_BEATS && heartbeat * (IDLE_INTERVALS + 1) <= election {
                 idle_pause(heartbeat, answered_within(&metrics, heartbeat)).await;
@@ -58,6 +63,7 @@ pub(super) async fn run(
                 tokio::time::sleep(if follows { until_election } else { heartbeat }).await;
             }
         };
+
         tokio::select! {
             biased;
             changed = leader_changes.changed() => if changed.is_err() { return },

@@ -73,6 +73,7 @@ pub(crate) fn master_list(version: u64, masters: u64) -> Signed<MasterList> {
             role: saltern_wire::master::Role::Voter,
         }
     };
+
     let masters = (1..=masters).map(record).collect();
     Signed::new(
         &MasterList {
@@ -130,6 +131,7 @@ impl MemoryReplica {
             .expect("an empty disk");
             members.push((state, Arc::new(Subscribers::new(1024))));
         }
+
         let shared = Shared {
             members: members.clone(),
             log: Vec::new(),
@@ -138,6 +140,7 @@ impl MemoryReplica {
             asked: Vec::new(),
             held: BTreeMap::new(),
         };
+
         let shared = Arc::new(Mutex::new(shared));
         let member = |(id, (state, effects)): (u64, (Arc<Tables>, Arc<Subscribers>))| Self {
             id: MasterId(id),
@@ -153,6 +156,7 @@ impl MemoryReplica {
                 term: 1,
             })),
         };
+
         let all: Vec<Self> = (1..).zip(members).map(member).collect();
         let found = MasterCommand::Bootstrap {
             cluster: CLUSTER,
@@ -163,6 +167,7 @@ impl MemoryReplica {
             settings: Box::new(settings),
             level: saltern_wire::level::LEVEL,
         };
+
         let first = |command| {
             all[0].apply(Command::Master(command), None).applied.expect("a fresh cluster")
         };
@@ -174,6 +179,7 @@ impl MemoryReplica {
             first(MasterCommand::Join { secret_hash, name: format!("m{id}"), public_key });
             first(MasterCommand::MasterList { master_list: master_list(id, id) });
         }
+
         all
     }
 
@@ -198,6 +204,7 @@ impl MemoryReplica {
             payload: Payload::Proposal(Arc::new(proposal)),
         };
         shared.log.push(item.clone());
+
         let mut committed = None;
         let Shared { members, held, .. } = &mut *shared;
         for (place, (state, effects)) in members.iter().enumerate() {
@@ -205,6 +212,7 @@ impl MemoryReplica {
                 lacking.push(item.clone());
                 continue;
             }
+
             let entry =
                 state.apply(std::slice::from_ref(&item)).expect("the log is whole").remove(0);
             committed = Some(Committed {
@@ -214,6 +222,7 @@ impl MemoryReplica {
             });
             effects.send(&effects.notify_observers(vec![entry]));
         }
+
         committed.expect("a master applies it")
     }
 
@@ -333,6 +342,7 @@ impl Replica for MemoryReplica {
         if !self.quorum().fresh {
             return Err(ProposeError::NoQuorum);
         }
+
         let lacking = self.shared.lock().held.remove(&self.place()).unwrap_or_default();
         self.effects.send(
             &self.effects.notify_observers(self.state.apply(&lacking).expect("the log is whole")),
@@ -382,6 +392,7 @@ fn a_write_at_one_master_is_there_at_all() {
         assert_eq!(master.state.ordinal_of(&minion), Some(ordinal));
         assert_eq!(master.state.cluster(), Some(CLUSTER));
     }
+
     let applied = masters[2].apply(Command::Tick, None).applied;
     assert_eq!(applied, Ok(saltern_store::command::Reply::Done));
 }

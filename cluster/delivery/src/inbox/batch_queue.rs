@@ -86,6 +86,7 @@ impl<T> BatchQueue<T> {
         {
             return None;
         }
+
         let mut batch = Vec::new();
         let mut total = 0;
         while let Some(sender) = self.turns.front().copied() {
@@ -96,6 +97,7 @@ impl<T> BatchQueue<T> {
             if !std::mem::replace(&mut self.given, true) {
                 line.credit += QUANTUM_BYTES;
             }
+
             let mut full = false;
             while let Some((item, bytes)) =
                 line.items.pop_front_if(|(_, bytes)| *bytes <= line.credit)
@@ -107,15 +109,19 @@ impl<T> BatchQueue<T> {
                     full = true;
                     break;
                 }
+
                 (line.credit, total) = (line.credit - bytes, total + bytes);
                 (self.len, self.bytes) = (self.len - 1, self.bytes.saturating_sub(bytes));
                 batch.push(item);
             }
+
             if full {
                 break;
             }
+
             self.turns.pop_front();
             self.given = false;
+
             if line.items.is_empty() {
                 // What it did not use is not saved up for later.
                 self.lines.remove(&sender);
@@ -123,9 +129,11 @@ impl<T> BatchQueue<T> {
                 self.turns.push_back(sender);
             }
         }
+
         if batch.is_empty() {
             return None;
         }
+
         self.in_flight += 1;
         Some(batch)
     }
@@ -161,12 +169,14 @@ mod tests {
         let mut batch_queue = BatchQueue::new(BOUNDS);
         batch_queue.push(1, 'a', 1);
         assert_eq!(batch_queue.poll_batch(), Some(vec!['a']));
+
         batch_queue.push(1, 'b', 1);
         assert_eq!(batch_queue.poll_batch(), Some(vec!['b']));
         for item in ['c', 'd', 'e', 'f'] {
             batch_queue.push(1, item, 1);
             assert_eq!(batch_queue.poll_batch(), None, "two are under way");
         }
+
         batch_queue.handle_landed();
         assert_eq!(batch_queue.poll_batch(), Some(vec!['c', 'd', 'e']));
         batch_queue.handle_landed();
@@ -182,22 +192,27 @@ mod tests {
             in_flight_max: 4,
             eager_max: 2,
         });
+
         for item in 0..2 {
             batch_queue.push(1, item, 1);
             assert_eq!(batch_queue.poll_batch(), Some(vec![item]));
         }
+
         for item in 2..5 {
             batch_queue.push(1, item, 1);
             assert_eq!(batch_queue.poll_batch(), None, "{item}");
         }
+
         batch_queue.push(1, 5, 1);
         assert_eq!(batch_queue.poll_batch(), Some(vec![2, 3, 4, 5]));
         batch_queue.push(1, 6, 50);
         assert_eq!(batch_queue.poll_batch(), Some(vec![6]), "half of its bytes");
+
         batch_queue.push(1, 7, 1);
         batch_queue.handle_landed();
         batch_queue.handle_landed();
         assert_eq!(batch_queue.poll_batch(), None, "two are under way");
+
         batch_queue.handle_landed();
         assert_eq!(
             batch_queue.poll_batch(),
@@ -213,6 +228,7 @@ mod tests {
         for (item, bytes) in [('a', 6), ('b', 5), ('c', 50), ('d', 1)] {
             batch_queue.push(1, item, bytes);
         }
+
         let mut batches = Vec::new();
         while let Some(batch) = batch_queue.poll_batch() {
             batches.push(batch);
@@ -230,23 +246,29 @@ mod tests {
             in_flight_max: usize::MAX,
             eager_max: usize::MAX,
         });
+
         for _ in 0..100 {
             batch_queue.push(1, (1, LARGE), LARGE);
         }
+
         for _ in 0..10_000 {
             batch_queue.push(2, (2, 200), 200);
         }
+
         for sender in 10..40 {
             batch_queue.push(sender, (sender, 300), 300);
         }
+
         let mut batches = Vec::new();
         while let Some(batch) = batch_queue.poll_batch() {
             batches.push(batch);
         }
+
         let first: Vec<_> = batches[0].iter().filter(|(sender, _)| *sender >= 10).collect();
         assert_eq!(first.len(), 30, "every minion that sends little is in the first entry");
         let all: usize = batches.iter().map(Vec::len).sum();
         assert_eq!(all, 100 + 10_000 + 30, "nothing is lost");
+
         // While both floods wait they get the same number of bytes, within an item.
         let early: Vec<_> = batches[..8].iter().flatten().collect();
         let bytes = |sender| {
@@ -268,6 +290,7 @@ mod tests {
             in_flight_max: usize::MAX,
             eager_max: usize::MAX,
         });
+
         let mut sent = BTreeMap::<u32, Vec<usize>>::new();
         let mut taken = BTreeMap::<u32, Vec<usize>>::new();
         for round in 0..2000_usize {
@@ -280,12 +303,14 @@ mod tests {
                 }
             }
         }
+
         while let Some(batch) = batch_queue.poll_batch() {
             assert!(batch.len() <= 7);
             for (sender, round) in batch {
                 taken.entry(sender).or_default().push(round);
             }
         }
+
         assert_eq!(taken, sent);
         assert_eq!(batch_queue.len(), 0);
     }

@@ -104,14 +104,17 @@ impl Kind for Deliveries {
                 }
             }
         }
+
         accepted.retain(|acceptance| !answered.contains(acceptance));
         if returns.is_empty() {
             return Command::Job(JobCommand::Accept { accepted });
         }
+
         fault_point!("return.commit.before");
         if accepted.is_empty() {
             return Command::Job(JobCommand::Record { returns });
         }
+
         Command::Job(JobCommand::Deliver { accepted, returns })
     }
 
@@ -127,6 +130,7 @@ impl Kind for Deliveries {
                 return None;
             }
         };
+
         let verdict = |judged: &bool| match judged {
             true => recorded.next().map(Delivered::Recorded),
             false => Some(Delivered::Accepted),

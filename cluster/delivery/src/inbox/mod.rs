@@ -108,6 +108,7 @@ impl Inbox {
         let proposer = Proposer { replica: Arc::clone(&replica), clock: Arc::clone(&clock) };
         tasks.spawn(run::<Deliveries>(proposer.clone(), deliveries_waiting, cancel.clone()));
         tasks.spawn(run::<Affirms>(proposer, affirms_waiting, cancel.clone()));
+
         let reports = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT_MAX));
         Self {
             replica,
@@ -181,10 +182,12 @@ impl Inbox {
                     Compared::Same(_) | Compared::News => news.push(report),
                 }
             }
+
             revision = revision.max(self.propose_news(asker, news).await?);
             if same.is_empty() {
                 break;
             }
+
             let affirmations: Vec<_> = same
                 .iter()
                 .map(|(affirmation, report)| (affirmation.clone(), weight_of(report)))
@@ -193,9 +196,11 @@ impl Inbox {
                 .through(&self.affirms, asker, Arc::clone(&place), affirmations.into_iter())
                 .await?;
             revision = revision.max(at);
+
             // Whatever another master wrote meanwhile is seen now that this entry is applied here.
             left = same.into_iter().map(|(_, report)| report).collect();
         }
+
         Ok(revision)
     }
 
@@ -209,12 +214,14 @@ impl Inbox {
             let weight = weight_of(&report);
             batch_queue.push(asker.ordinal.0, report, weight);
         }
+
         let mut revision = LogIndex(0);
         while let Some(reports) = batch_queue.poll_batch() {
             let Ok(turn) = tokio::time::timeout(self.left(asker), self.reports.acquire()).await
             else {
                 return Err(late(&self.rejections));
             };
+
             let _turn = turn.map_err(|_| CallError::Unknown)?;
             let command = Command::Mine(MineCommand::Report { minion: asker.ordinal, reports });
             let proposed =
@@ -222,6 +229,7 @@ impl Inbox {
             revision = settle(proposed)?.1;
             batch_queue.handle_landed();
         }
+
         Ok(revision)
     }
 
@@ -233,6 +241,7 @@ impl Inbox {
             .tables()
             .mine(&whose, &report.function)
             .map_err(|error| unreadable(&error))?;
+
         // A tombstone is not listed: taking a value away twice is an entry, and harmless.
         let Some(held) = held.first() else { return Ok(Compared::News) };
         Ok(match Some(&held.value) == report.value.as_ref() {
@@ -283,9 +292,11 @@ impl Inbox {
                     _place: Arc::clone(&place),
                     answer,
                 };
+
                 queue.send(waiting).await.map_err(|_| CallError::Unknown)?;
                 answers.push(answered);
             }
+
             let mut verdicts = Vec::with_capacity(answers.len());
             let mut revision = self.replica.revision();
             for answered in answers {
@@ -294,8 +305,10 @@ impl Inbox {
                 revision = revision.max(at);
                 verdicts.push(verdict);
             }
+
             Ok((verdicts, revision))
         };
+
         match tokio::time::timeout(self.left(asker), verdicts).await {
             Ok(outcome) => outcome,
             Err(_) if claim.give_up() => Err(late(&self.rejections)),
@@ -416,6 +429,7 @@ async fn run<K: Kind>(
             }
             Some(()) = under_way.next() => batch_queue.handle_landed(),
         }
+
         while let Some(mut batch) = batch_queue.poll_batch() {
             batch.retain(|waiting| waiting.claim.take());
             if batch.is_empty() {
@@ -432,6 +446,7 @@ impl Proposer {
     async fn carry<K: Kind>(&self, batch: Vec<Waiting<K>>) {
         let items: Vec<K::Item> = batch.iter().map(|waiting| waiting.item.clone()).collect();
         let alone = items.len() == 1;
+
         // The latest deadline in the batch: all callers share the outcome.
         let deadline = batch.iter().map(|waiting| waiting.asker.deadline).max().unwrap_or_default();
         match self.propose::<K>(items, deadline).await {

@@ -56,6 +56,7 @@ impl Scene {
             revisions: None,
             unmatched: Vec::new(),
         };
+
         let command = Command::Job(JobCommand::Open { job: Signed::new(&job, &master_key(1)) });
         self.master
             .apply(command, Some(RequestId::from_bytes([u8::try_from(number).expect("few"); 16])))
@@ -84,6 +85,7 @@ impl Scene {
             | Command::Pillar(_)
             | Command::Audit(_) => None,
         });
+
         returns
             .map(|returns| (returns.len(), returns.iter().map(|(_, part)| part.body.len()).sum()))
             .collect()
@@ -107,6 +109,7 @@ async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
     let scene = scene();
     let minions: Vec<Ordinal> = (0..8).map(|number| scene.enrol(number)).collect();
     let jobs: Vec<JobId> = (0..40).map(|number| scene.open(number, &minions)).collect();
+
     // A fixed mixture: most small, some of many parts, and each of them twice.
     let mut asked = Vec::new();
     for (round, jid) in jobs.iter().enumerate() {
@@ -118,8 +121,10 @@ async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
             }
         }
     }
+
     let mut verdicts: std::collections::BTreeMap<(Ordinal, JobId), Vec<Recorded>> =
         Default::default();
+
     // So many at a time that the room for all of them lasts.
     for batch in asked.chunks(80) {
         let calls =
@@ -132,6 +137,7 @@ async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
             verdicts.entry((*ordinal, parts[0].jid)).or_default().extend(recorded);
         }
     }
+
     assert_eq!(verdicts.len(), jobs.len() * minions.len());
     for ((ordinal, jid), recorded) in &verdicts {
         // Entries overtake each other, so the part that completes an answer need not be its last.
@@ -144,6 +150,7 @@ async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
         );
         assert!(count(Recorded::Duplicate) >= 1, "{ordinal} {jid}: {recorded:?}");
     }
+
     let entries = scene.entries();
     let total: usize = entries.iter().map(|(items, _)| items).sum();
     assert_eq!(
@@ -151,17 +158,20 @@ async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
         asked.iter().map(|(_, parts)| parts.len()).sum::<usize>(),
         "nothing is proposed twice"
     );
+
     for (items, bytes) in &entries {
         assert!(
             *items <= RETURNS_PER_ENTRY_MAX && (*items == 1 || *bytes <= RETURN_BATCH_BYTES_MAX),
             "{items} {bytes}"
         );
     }
+
     assert!(
         entries.len() * 2 < total,
         "{} entries for {total} parts are no batches",
         entries.len()
     );
+
     for jid in &jobs {
         assert!(
             scene
@@ -194,6 +204,7 @@ async fn a_failure_reaches_everyone_in_the_entry_and_the_next_one_works() {
         }
         assert_eq!(scene.inbox.accept(asker(ordinal), vec![jid]).await.err(), Some(expect));
     }
+
     scene.master.fail(None);
     scene.inbox.accept(asker(ordinal), vec![jid]).await.expect("accepted");
     assert!(
@@ -207,6 +218,7 @@ async fn a_failure_reaches_everyone_in_the_entry_and_the_next_one_works() {
             .accepted
             .contains(ordinal.0)
     );
+
     let (recorded, _) =
         scene.inbox.record(asker(ordinal), returned(jid, "x")).await.expect("recorded");
     assert_eq!(recorded, [Recorded::Committed]);
@@ -231,6 +243,7 @@ async fn more_than_there_is_room_for_is_refused_and_room_comes_back() {
         outcomes[0]
     );
     assert!(matches!(outcomes[1], Err(CallError::Busy { .. })), "{:?}", outcomes[1]);
+
     let next = scene.open(2, &[ordinal]);
     let (recorded, _) =
         scene.inbox.record(asker(ordinal), returned(next, "x")).await.expect("there is room again");
@@ -246,6 +259,7 @@ async fn of_mine_values_that_did_not_change_only_the_stamp_is_proposed() {
         value: value.map(|text| Value::String(text.into())),
         stamp: MineStamp { incarnation: 1, counter },
     };
+
     for (reported, proposals, expect) in [
         (report(1, Some("a")), 1, Some("a")),
         (report(2, Some("a")), 2, Some("a")),
@@ -263,6 +277,7 @@ async fn of_mine_values_that_did_not_change_only_the_stamp_is_proposed() {
             proposals,
             "{shown}"
         );
+
         let whose = RoaringBitmap::from_iter([ordinal.0]);
         let held =
             scene.master.replica().tables().mine(&whose, "network.ip_addrs").expect("readable");
@@ -296,26 +311,31 @@ async fn an_old_mine_value_never_takes_the_place_of_a_newer_one_that_was_reporte
         value: Some(Value::String(value.into())),
         stamp: MineStamp { incarnation: 1, counter },
     };
+
     let held = |place: usize| {
         let held =
             masters[place].replica().tables().mine(&RoaringBitmap::from_iter([ordinal.0]), "f");
         let held = held.expect("readable").remove(0);
         (held.stamp.counter, held.value.as_str().expect("text").to_owned())
     };
+
     let tell = async |place: usize, reported: MineReport| {
         inboxes[place].report(asker(ordinal), vec![reported]).await.expect("taken");
     };
     tell(0, report(5, "new")).await;
+
     // Reported as 7 through the first master, but it is held up on its way.
     let delayed = report(7, "old");
     tell(1, report(9, "new")).await;
     tell(0, delayed).await;
     assert_eq!((held(0), held(1)), ((9, "new".into()), (9, "new".into())));
+
     // The second master has not applied what the first one took, and takes a report for unchanged
     // that is not.
     masters[1].hold();
     tell(0, report(11, "other")).await;
     assert_eq!(held(1), (9, "new".into()), "it is behind");
+
     let (told, ()) =
         tokio::join!(inboxes[1].report(asker(ordinal), vec![report(13, "new")]), async {
             // It catches up after it has compared and before its proposal is applied there.
@@ -326,6 +346,7 @@ async fn an_old_mine_value_never_takes_the_place_of_a_newer_one_that_was_reporte
                 .await
                 .expect("there is a majority");
         });
+
     told.expect("taken");
     assert_eq!((held(0), held(1)), ((13, "new".into()), (13, "new".into())));
 }
@@ -339,6 +360,7 @@ async fn abandoned_work_is_not_proposed_and_is_refused_not_unknown() {
     let soon =
         Asker { ordinal, deadline: scene.master.clock().monotonic() + Duration::from_millis(50) };
     let calls = jobs.iter().map(|jid| scene.inbox.record(soon, returned(*jid, "x")));
+
     let outcomes = futures::future::join_all(calls).await;
     let mut unknown = 0;
     let mut refused = 0;
@@ -351,16 +373,19 @@ async fn abandoned_work_is_not_proposed_and_is_refused_not_unknown() {
             }
         }
     }
+
     // What was under way when the log stalled may be in it; everything behind it is not, and says
     // so.
     let under_way: usize = scene.entries().iter().map(|(items, _)| items).sum();
     assert!(under_way > 0 && unknown == under_way, "{unknown} unknown, {under_way} under way");
     assert_eq!(refused, jobs.len() - under_way);
     assert_eq!(scene.rejections.expired(Queue::Inbox), u64::try_from(refused).expect("few"));
+
     scene.master.flow();
     for jid in &jobs {
         scene.inbox.record(asker(ordinal), returned(*jid, "x")).await.expect("recorded now");
     }
+
     let after: usize = scene.entries().iter().map(|(items, _)| items).sum();
     assert_eq!(after, under_way + jobs.len(), "what was refused was never proposed");
 }
@@ -372,6 +397,7 @@ async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
     let minions: Vec<Ordinal> = (0..10).map(|number| scene.enrol(number)).collect();
     let jid = scene.open(1, &minions);
     scene.master.stall();
+
     let part =
         |body: usize| ReturnPart { jid, part: 0, parts: 1, digest: [0; 32], body: vec![0; body] };
     let mut flood = Vec::new();
@@ -384,22 +410,26 @@ async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
             std::task::Poll::Pending => flood.push(call),
         }
     }
+
     assert!(
         scene.inbox.held_bytes() <= ROOM_BYTES / 2 && refused > 0,
         "{} bytes held",
         scene.inbox.held_bytes()
     );
     assert_eq!(scene.rejections.refused(Reason::InboxRoom), refused);
+
     let others =
         minions[1..].iter().map(|ordinal| scene.inbox.record(asker(*ordinal), returned(jid, "x")));
     let others = futures::future::join_all(others);
     let mut others = std::pin::pin!(others);
     assert!(futures::poll!(&mut others).is_pending());
+
     tokio::task::yield_now().await;
     scene.master.flow();
     for outcome in others.await {
         assert_eq!(outcome.expect("recorded").0, [Recorded::Committed]);
     }
+
     // Behind what was under way when they came, and what the flood had the turn for: not behind the
     // hundred that wait.
     let entries = scene.entries();
@@ -427,12 +457,14 @@ async fn acceptances_travel_with_returns_and_not_beside_their_own() {
     let minions: Vec<Ordinal> = (0..100).map(|number| scene.enrol(number)).collect();
     let job = scene.open(1, &minions);
     scene.master.stall();
+
     // Two entries are under way, so that everything else comes together.
     let first = async |at: usize| scene.inbox.accept(asker(minions[at]), vec![job]).await;
     let early = async {
         let (one, other) = tokio::join!(first(0), first(1));
         one.and(other).expect("accepted");
     };
+
     let late = async {
         tokio::time::sleep(Duration::from_millis(10)).await;
         let accepts =
@@ -456,10 +488,12 @@ async fn acceptances_travel_with_returns_and_not_beside_their_own() {
                 .all(|outcome| outcome.expect("there is room").0 == [Recorded::Committed])
         );
     };
+
     tokio::join!(early, late);
     let state = scene.master.replica();
     let held = state.tables().job(&job).expect("readable").expect("held");
     assert_eq!((held.accepted.len(), held.answered.len()), (30, 70));
+
     let carried: Vec<(usize, usize)> = scene.master.asked().iter().filter_map(carried).collect();
     assert_eq!(carried.iter().map(|(_, returns)| returns).sum::<usize>(), 70);
     assert_eq!(

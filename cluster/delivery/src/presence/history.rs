@@ -69,6 +69,7 @@ impl History {
                 () = cancel.cancelled() => return,
                 heard = changes.recv() => heard,
             };
+
             match heard {
                 Ok(change) => {
                     let at = replica.now();
@@ -108,10 +109,12 @@ mod tests {
             }
             steps.note(&change, LogicalTime::from_unix_micros(round));
         }
+
         let held: Vec<u64> =
             steps.0[&id("web-1")].iter().map(|past| past.at.unix_micros()).collect();
         assert_eq!(held, (20 - STEPS_MAX as u64..20).collect::<Vec<_>>());
         assert_eq!(steps.0[&id("web-2")][0].step, Step { from: None, to: Some(MasterId(1)) });
+
         steps.forget(|minion| *minion == id("web-2"));
         assert_eq!(steps.0.len(), 1);
     }

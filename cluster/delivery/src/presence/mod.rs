@@ -199,6 +199,7 @@ impl Presence {
         let mut idle = tokio::time::interval(UPDATE_IDLE);
         idle.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut gathering: Option<Pin<Box<tokio::time::Sleep>>> = None;
+
         let mut sending: BTreeSet<MasterId> = BTreeSet::new();
         let mut outcomes = FuturesUnordered::new();
         let mut rounds: u32 = 0;
@@ -209,6 +210,7 @@ impl Presence {
                     None => std::future::pending().await,
                 }
             };
+
             let due = tokio::select! {
                 () = cancel.cancelled() => return,
                 _ = idle.tick() => {
@@ -241,6 +243,7 @@ impl Presence {
                     continue;
                 }
             };
+
             for to in due {
                 if sending.contains(&to) {
                     continue;
@@ -265,6 +268,7 @@ impl Presence {
             }
             table.poll_lost(now, at)
         };
+
         self.announce(change);
         let state = self.shared.replica.tables();
         self.shared.table.lock().forget(|minion| state.ordinal_of(minion).is_some());

@@ -133,6 +133,7 @@ impl Publishing {
             self.replica.subscribe_to(|effect| !matches!(effect, Effect::Mine { .. }), LAG_MAX);
         self.repair();
         let mut sweep = pin!(period::next(&*self.clock, SWEEP_EVERY));
+
         let mut quorum = pin!(period::next(&*self.clock, QUORUM_EVERY));
         let mut rekey = pin!(tokio::time::sleep(REKEY_EVERY));
         let mut keepalive = pin!(tokio::time::sleep(Duration::ZERO));
@@ -173,6 +174,7 @@ impl Publishing {
         effects: &mut broadcast::Receiver<Arc<AppliedEntry>>,
     ) -> bool {
         use broadcast::error::TryRecvError;
+
         loop {
             match received {
                 Ok(entry) => self.handle_entry(&entry),
@@ -183,6 +185,7 @@ impl Publishing {
                 }
                 Err(RecvError::Closed) => return false,
             }
+
             received = match effects.try_recv() {
                 Ok(entry) => Ok(entry),
                 Err(TryRecvError::Lagged(missed)) => Err(RecvError::Lagged(missed)),
@@ -190,9 +193,11 @@ impl Publishing {
                 Err(TryRecvError::Empty) => break,
             };
         }
+
         if std::mem::take(&mut self.rekey_due) {
             self.rekey();
         }
+
         true
     }
 
@@ -248,9 +253,11 @@ impl Publishing {
                 return self.sessions.recheck(&record.public_key);
             }
         };
+
         if self.sessions.evict(&record.public_key, last_words(standing)) {
             tracing::info!(minion = %record.minion, ?standing, "a session ends with its key");
         }
+
         // Attached now or a moment ago, it may hold the key of this fan-out.
         self.rekey_due |= record.ordinal.is_some();
     }
@@ -270,12 +277,14 @@ impl Publishing {
             Err(error) => return tracing::error!(%jid, %error, "a job in the log cannot be read"),
         };
         self.newest_job = self.newest_job.max(Some(jid));
+
         if self.replica.tables().batch_of(&jid).is_some()
             || job.function == saltern_wire::plan::DEPLOY
         {
             // Its minions are told as their turns come.
             return;
         }
+
         let now = self.clock.monotonic();
         self.ledger.open(jid, waiting.clone(), opened, job.expires(), now + self.patience());
         let Some(offer) = self.offer_of(signed, job.expires()) else { return };
@@ -284,6 +293,7 @@ impl Publishing {
         let route = route(roster.count_of(&waiting), roster.counts().accepted);
         let sent = route == Route::Fanout && self.publish(&Broadcast::Job(offer.clone()));
         let roster = self.sessions.roster();
+
         // A frame reaches all subscribers. Only minions that cannot subscribe, or may not have yet,
         // also get an offer.
         let unsubscribed =
@@ -295,6 +305,7 @@ impl Publishing {
                 send_queue.offer(Arc::clone(&message), now);
             }
         }
+
         fault_point!("publish.after");
     }
 
@@ -327,6 +338,7 @@ impl Publishing {
                 return tracing::error!(jid = %due.jid, %error, "an open job cannot be read");
             }
         };
+
         let Some(offers) = self.replica.tables().offers_of(&due.jid) else { return };
         let now = self.clock.monotonic();
         for (until, group) in offers.groups {
@@ -401,10 +413,12 @@ impl Publishing {
 
     fn sweep(&mut self) {
         let attached = self.sessions.roster().ordinals();
+
         // Catches up on minions whose seating was not announced because the channel was full.
         for ordinal in &attached - &self.known {
             self.ledger.seat(Ordinal(ordinal));
         }
+
         self.known.clone_from(&attached);
         self.offer_seated(&attached);
         let round = self.round();
@@ -445,6 +459,7 @@ impl Publishing {
         if fresh {
             self.sessions.note_contact();
         }
+
         let changed = std::mem::replace(&mut self.quorum, fresh) != fresh;
         if changed {
             self.tell_quorum(fresh);
@@ -458,6 +473,7 @@ impl Publishing {
         let master = format!("master {}", self.replica.id());
         let kind = if fresh { "quorum_regained" } else { "quorum_lost" };
         self.sessions.rejections().proclaim(kind, &master, serde_json::json!({}));
+
         // The answer to no ping: its number is below every one that a minion sends.
         let pong = Arc::new(ToMinion::Pong { sequence: 0, quorum: fresh });
         for send_queue in self.sessions.roster().everyone() {
@@ -522,9 +538,11 @@ impl Publishing {
             }
             other => other,
         };
+
         if let Err(error) = &outcome {
             tracing::error!(%error, "a frame was not published");
         }
+
         self.sessions.rejections().frame(outcome.is_ok());
         outcome.is_ok()
     }

@@ -202,6 +202,7 @@ fn check_parts(parts: &[ReturnPart]) -> Result<(), CallError> {
                  the limit is {RETURN_PART_BYTES_MAX}"
             )));
         }
+
         if number >= count || usize::from(*count) > PARTS_MAX {
             return Err(CallError::Invalid(format!(
                 "part {number} of {count} of the return for {jid} cannot be; \
@@ -209,6 +210,7 @@ fn check_parts(parts: &[ReturnPart]) -> Result<(), CallError> {
             )));
         }
     }
+
     Ok(())
 }
 
@@ -221,6 +223,7 @@ fn check_reports(reports: &[MineReport]) -> Result<(), CallError> {
                 "{shown:?} is no mine function: use 1 to {FUNCTION_NAME_BYTES_MAX} bytes"
             )));
         }
+
         check_depth(value).map_err(|error| {
             CallError::Invalid(format!("the mine value of {function}: {error}"))
         })?;
@@ -231,6 +234,7 @@ fn check_reports(reports: &[MineReport]) -> Result<(), CallError> {
             )));
         }
     }
+
     Ok(())
 }
 
@@ -256,6 +260,7 @@ pub(crate) async fn report_facts(
     check_facts(&facts)?;
     facts.shift_remove(LABELS_GRAIN);
     let revision = shared.replica.revision();
+
     let held = shared.replica.tables().facts(caller.minion).map_err(|error| unreadable(&error))?;
     let same = held.is_some_and(|mut held| {
         held.facts.shift_remove(LABELS_GRAIN);
@@ -263,13 +268,16 @@ pub(crate) async fn report_facts(
             && held.version == caller.version
             && held.facts == facts
     });
+
     if same {
         return Ok(revision);
     }
+
     let left = || caller.deadline.saturating_sub(shared.io.clock.monotonic());
     let Ok(turn) = tokio::time::timeout(left(), shared.facts.acquire()).await else {
         return Err(late(&shared.rejections));
     };
+
     let _turn = turn.map_err(|_| CallError::Unknown)?;
     let command = Command::Minion(MinionCommand::Facts {
         minion: caller.minion.clone(),
@@ -277,6 +285,7 @@ pub(crate) async fn report_facts(
         version: caller.version.to_owned(),
         facts,
     });
+
     settle(shared.replica.propose(ProposeRequest::bulk(command).within(left())).await)
         .map(|(_, revision)| revision)
 }
@@ -297,6 +306,7 @@ mod tests {
         let Err(CallError::Invalid(cause)) = check_reports(&[report]) else {
             panic!("it was taken")
         };
+
         assert!(cause.contains("the mine value of f: a value nests deeper than 64"), "{cause}");
         let Err(CallError::Invalid(cause)) = check_facts(&Map::from_iter([("a".to_owned(), deep)]))
         else {

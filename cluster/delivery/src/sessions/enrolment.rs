@@ -25,8 +25,10 @@ pub(super) async fn redeem(
         let held = replica.tables().enrolment(proof.id).ok().flatten();
         held.is_some_and(|held| held.admits(minion, key, proof, replica.now()))
     };
+
     // The token may have been made at another master a moment ago.
     shared.confirm().await;
+
     let is_decided = match proofs.iter().take(PROOFS_MAX).find(is_good) {
         Some(proof) => {
             let command = KeyCommand::Enrolment(EnrolmentCommand::Redeem(minion.clone(), *proof));
@@ -34,6 +36,7 @@ pub(super) async fn redeem(
         }
         None => replica.quorum().fresh,
     };
+
     if !is_decided {
         let reason = "no majority of the masters has decided on the enrolment".into();
         queue.end(vec![ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]);

@@ -92,17 +92,21 @@ mod tests {
         let at = Duration::from_secs;
         failover_priority.begin(WORTH - 1, at(1));
         assert!(!failover_priority.is_on(at(1)), "a few need no room");
+
         failover_priority.begin(WORTH, at(1));
         for _ in 1..WORTH {
             failover_priority.handle_seated();
             assert!(failover_priority.is_on(at(2)));
         }
+
         assert!(!failover_priority.is_on(at(1) + PRIORITY_MAX), "some do not come");
         failover_priority.handle_seated();
         assert!(!failover_priority.is_on(at(2)));
+
         failover_priority.handle_seated();
         failover_priority.begin(1_000, at(1) + CALM - Duration::from_millis(1));
         assert!(!failover_priority.is_on(at(40)));
+
         failover_priority.begin(1_000, at(1) + CALM);
         assert!(failover_priority.is_on(at(1) + CALM));
     }

@@ -56,11 +56,13 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
                 asked.push(more);
             }
         }
+
         // A minion that has left meanwhile asks another master.
         asked.retain(|(_, answer)| !answer.is_closed());
         if asked.is_empty() {
             continue;
         }
+
         let tree = NonceTree::new(&asked.iter().map(|(nonce, _)| *nonce).collect::<Vec<_>>());
         match sign(&*replica, &tree).await {
             Ok(newest) => {
@@ -72,6 +74,7 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
                     // It may have left in this moment.
                     let _ = answer.send(proof);
                 }
+
                 if is_large {
                     tokio::time::sleep(GATHER).await;
                 }

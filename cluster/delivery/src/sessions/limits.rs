@@ -107,6 +107,7 @@ pub fn full(replica: &dyn Replica, minion: &MinionId, network: Option<&String>) 
             format!("the id belongs to another key, and {denied} more were denied for it already")
         });
     }
+
     if state.settings().auto_accept {
         return None;
     }
@@ -172,12 +173,14 @@ impl Share {
         now: Duration,
     ) -> Result<(), CallError> {
         let Call::MineReport(reports) = call else { return Ok(()) };
+
         // More than the burst is never there at once; what a call may carry is bounded by its
         // parser.
         let count = cast::saturating::<u32>(reports.len()).clamp(1, MINE_BURST);
         if self.mine.take_many(count, now) {
             return Ok(());
         }
+
         rejections.refuse_of(Reason::MineRate, minion.as_str());
         Err(CallError::Busy { retry_after_ms: MINE_RETRY_AFTER_MS })
     }

@@ -252,6 +252,7 @@ impl Sessions {
         tasks.spawn(async move { stopping.run_until_cancelled(proving).await });
         let credit = Credit::new(Arc::clone(&replica), Arc::clone(&io.clock), inbox.clone());
         tasks.spawn(credit.clone().run(cancel.clone()));
+
         let shared = Arc::new(Shared {
             contact: AtomicBool::new(replica.quorum().fresh),
             closed: AtomicBool::new(false),
@@ -281,6 +282,7 @@ impl Sessions {
             dispatched: Mutex::default(),
             places: connections_max.min(SESSIONS_MAX),
         });
+
         let seated = Arc::new(Mutex::new(Some(seated_waiting)));
         let sessions = Self { shared: Arc::clone(&shared), address: listener.address(), seated };
         tasks.spawn(accept(shared, listener, tasks.clone(), cancel));
@@ -378,6 +380,7 @@ impl Sessions {
                     continue;
                 }
             };
+
             // A key that the truth does not hold may be on its way there, unless it was accepted
             // before.
             let missing = session.seat.map(|_| KeyStatus::Deleted);
@@ -450,10 +453,12 @@ impl Shared {
             self.rejections.refuse_of(Reason::AttachRate, served.minion.as_str());
             return Err("this minion attaches too often");
         }
+
         let accepted = matches!(
             self.key_status(&served.minion, &served.public_key),
             Ok(Some(KeyStatus::Accepted { .. }))
         );
+
         let counts = self.roster.counts();
         if attach.role.is_standby() {
             if !accepted {
@@ -461,12 +466,14 @@ impl Shared {
             }
             return standby::fits(counts, self.places).then_some(()).ok_or(NO_STANDBY);
         }
+
         let strangers =
             counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
         if !accepted && strangers >= STRANGER_SESSIONS_MAX {
             self.rejections.refuse_of(Reason::StrangerSessions, limits::source_of(peer));
             return Err("too many minions wait for their acceptance");
         }
+
         Ok(())
     }
 
@@ -485,6 +492,7 @@ impl Shared {
         if planted::is(Planted::AuthenticateFromStaleFollower) {
             return;
         }
+
         let (answer, answered) = oneshot::channel();
         if self.confirmations.send(answer).await.is_ok() {
             // Dropped without an answer: this master is stopping, and so is the session.
@@ -497,12 +505,14 @@ impl Shared {
         if self.closed.load(Ordering::Relaxed) {
             return Some("this master is about to end".into());
         }
+
         let quorum = self.replica.quorum();
         if quorum.fresh || planted::is(Planted::AuthenticateFromStaleFollower) {
             self.contact.store(true, Ordering::Relaxed);
         } else if !self.contact.load(Ordering::Relaxed) {
             return Some("this master has had no contact to a majority since its start".into());
         }
+
         let limit_s = self.replica.tables().settings().auth_max_stale_seconds;
         let stale_ms = quorum.stale_ms.unwrap_or(0);
         if stale_ms > limit_s.saturating_mul(1000) {
@@ -511,6 +521,7 @@ impl Shared {
                 stale_ms / 1000
             ));
         }
+
         (self.roster.counts().attached >= SESSIONS_MAX)
             .then(|| format!("this master has its {SESSIONS_MAX} sessions"))
     }
@@ -532,10 +543,12 @@ async fn confirm(
         if came == 0 {
             return;
         }
+
         let within = if replica.quorum().contact { CONFIRM_WITHIN } else { CUT_OFF_WITHIN };
         if let Err(error) = replica.confirm(within).await {
             tracing::info!(%error, "minions attach on what is applied here: no majority confirms that it is the newest");
         }
+
         for answer in asking.drain(..) {
             let _ = answer.send(());
         }
@@ -555,6 +568,7 @@ async fn accept(
             () = cancel.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
+
         let link = match accepted {
             Ok(link) => link,
             Err(error) => {
@@ -562,11 +576,13 @@ async fn accept(
                 return;
             }
         };
+
         let Ok(permit) = Arc::clone(&handshakes).try_acquire_owned() else {
             // Dropped before any cryptography; the minion's back-off brings it again.
             shared.rejections.refuse_of(Reason::Handshakes, limits::source_of(&link.peer));
             continue;
         };
+
         tasks.spawn(attend(Arc::clone(&shared), link, permit, cancel.child_token()));
     }
 }
@@ -584,6 +600,7 @@ async fn attend(
         opened = open(&shared, link) => opened,
     };
     drop(permit);
+
     match opened {
         Ok(None) => {}
         Ok(Some((served, attach))) => {
@@ -591,12 +608,14 @@ async fn attend(
                 writer::dismiss(served, reason.into()).await;
                 return;
             }
+
             shared.confirm().await;
             if let Some(reason) = shared.closed() {
                 tracing::info!(minion = %served.minion, %peer, %reason, "a minion may not attach");
                 writer::dismiss(served, reason).await;
                 return;
             }
+
             let id = roster::SessionId(shared.next.fetch_add(1, Ordering::Relaxed));
             session::run(shared, served, session::Opening { attach, id, peer }, ended).await;
         }
@@ -632,8 +651,10 @@ async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Atta
         caller.turn_away(slot, within).await?;
         return Ok(None);
     }
+
     let entropy = shared.io.entropy.as_ref();
     let clock = shared.io.clock.as_ref();
+
     // An admitted minion gets a longer timeout: starting again costs both sides more than waiting.
     let served = caller.serve(&shared.credentials, entropy, clock, within * PATIENCE).await;
     let took = served.as_ref().ok().map(|served| {
@@ -642,6 +663,7 @@ async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Atta
         (served.worked, is_accepted.then_some(served.waited))
     });
     shared.queue.handle_over(source, took);
+
     let mut served = served?;
     match tokio::time::timeout(within * PATIENCE, served.receiver.recv()).await {
         Ok(Ok(ToMaster::Attach(attach))) => Ok(Some((served, attach))),

@@ -63,6 +63,7 @@ impl Outbound {
             | ToMinion::Move { .. }
             | ToMinion::Bye { .. } => 0,
         };
+
         MESSAGE_BYTES + body
     }
 
@@ -116,6 +117,7 @@ mod tests {
             revisions: None,
             unmatched: Vec::new(),
         };
+
         let job = Signed::new(&job, &Identity::from_seed([1; 32]));
         Arc::new(ToMinion::Offer(Offer { job, remaining_ms: 5_000 }))
     }

@@ -109,6 +109,7 @@ impl Pace {
         if self.idle >= IDLE_LOOKS_MAX {
             self.waits.clear();
         }
+
         let is_slow = self.waits.len() >= COSTS_KEPT
             && self.waits.iter().all(|waited| *waited >= ANSWERED_LATE);
         if late < LATE && !is_slow {
@@ -138,6 +139,7 @@ impl Pace {
         if highest == 0 {
             return (rate, (rate * BURST).max(BURST_MIN));
         }
+
         let rate = rate.min(f64::from(highest));
         (rate, (rate * BURST).max(BURST_MIN.min(f64::from(highest))))
     }
@@ -170,10 +172,12 @@ mod tests {
             2000,
             "half a second of a core, at a quarter of a millisecond each"
         );
+
         (0..15).for_each(|_| pace.handle_worked(COST * 4, Some(COST)));
         assert_eq!(rate(&pace), 2000, "they were interrupted");
         pace.handle_worked(COST * 4, Some(COST));
         assert_eq!(rate(&pace), 500, "four times as dear");
+
         (0..200).for_each(|_| pace.handle_worked(Duration::from_secs(1), Some(COST)));
         assert_eq!(rate(&pace), 50, "never nothing");
         assert_eq!(rate(&Pace::new(Duration::ZERO, 64)), 5000, "never everything");
@@ -186,15 +190,18 @@ mod tests {
             pace.handle_worked(COST, Some(COST));
             pace.handle_lateness(LATE);
         }
+
         assert_eq!(rate(&pace), 1024);
         pace.handle_lateness(LATE);
         assert_eq!(rate(&pace), 1024, "no minion attached: it is late for another reason");
+
         (0..20).for_each(|_| pace.handle_lateness(Duration::ZERO));
         assert_eq!(rate(&pace), 2000);
         for _ in 0..100 {
             pace.handle_worked(COST, Some(COST));
             pace.handle_lateness(LATE);
         }
+
         assert_eq!(rate(&pace), 100, "a twentieth at the least");
     }
 
@@ -211,9 +218,11 @@ mod tests {
         assert_eq!(look(&mixed[1..]), 2000, "too few to tell");
         assert_eq!(look(&mixed), 1600);
         assert_eq!(look(&[]), 1600, "no minion finished: no reason to let in more");
+
         mixed[3] = COST;
         assert_eq!(look(&mixed), 1760, "only some minions answer late");
         assert_eq!(look(&[ANSWERED_LATE; COSTS_KEPT]), 1408);
+
         let after = (0..20).map(|_| look(&[])).last();
         assert_eq!(after, Some(2000), "what was long ago says nothing");
     }

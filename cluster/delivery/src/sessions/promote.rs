@@ -83,6 +83,7 @@ impl Peers {
                 self.0.insert(*id, Health::Well);
                 continue;
             }
+
             let Some(health) = self.0.get_mut(id) else { continue };
             match health {
                 Health::Well => {
@@ -98,6 +99,7 @@ impl Peers {
                 }
             }
         }
+
         steps
     }
 
@@ -134,11 +136,13 @@ async fn watch(consensus: &Consensus, sessions: &Sessions) {
         for (id, answered) in futures::future::join_all(asked).await {
             peers.handle_asked(id, answered);
         }
+
         for step in &steps {
             if let Step::Tell(peer) = step {
                 tell(sessions, *peer, now);
             }
         }
+
         let pause =
             if listed.is_subset(&consensus.answering()) { period::IDLE } else { LOOK_EVERY };
         tokio::select! {
@@ -163,6 +167,7 @@ fn tell(sessions: &Sessions, peer: MasterId, now: Duration) {
         let slot_ms = cast::millis(slot);
         standby.send_queue.push(Arc::new(ToMinion::Promote { peer, slot_ms }));
     }
+
     if count > 0 {
         tracing::warn!(%peer, minions = count, "a master does not answer: notifying its minions on standby here");
     }
@@ -179,19 +184,23 @@ async fn call_home(consensus: &Consensus, sessions: &Sessions) {
         let now = consensus.clock().monotonic();
         let settings = consensus.tables().settings();
         let per_second = f64::from(settings.failback_per_second);
+
         // What was not used is not saved up for more than a second.
         budget = (budget + per_second * now.saturating_sub(last).as_secs_f64()).min(per_second);
         last = now;
         if consensus.is_draining() || !consensus.quorum().fresh {
             continue;
         }
+
         let after = Duration::from_secs(settings.failback_seconds);
+
         // The others are many, and a copy of them all each time is what a master of a large fleet
         // does not have to spare.
         let standbys = sessions
             .roster()
             .standbys(|standby| standby.preferred && now.saturating_sub(standby.since) >= after);
         asked.retain(|_, at| now.saturating_sub(*at) < standby::ASK_AGAIN);
+
         // Whole minions: the rest is for the next look.
         let due = standby::homecoming(&standbys, &asked, after, budget as usize, now);
         for (key, standby) in standbys.iter().filter(|(key, _)| due.contains(key)) {
@@ -205,8 +214,10 @@ async fn call_home(consensus: &Consensus, sessions: &Sessions) {
             asked.insert(*key, now);
             budget -= 1.0;
         }
+
         // One line for a fleet that comes home, not one for each look.
         called += due.len();
+
         if due.is_empty() && called > 0 {
             tracing::info!(
                 minions = std::mem::take(&mut called),
@@ -239,12 +250,14 @@ mod tests {
         );
         assert_eq!(peers.handle_look(&all, &all, true, at(1)), []);
         assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(2)), [Step::Ask(A)]);
+
         peers.handle_asked(A, true);
         assert_eq!(
             peers.handle_look(&all, &set(&[B]), true, at(3)),
             [Step::Ask(A)],
             "it answered, and is silent again"
         );
+
         peers.handle_asked(A, false);
         assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(4)), [Step::Tell(A)]);
         assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(5)), []);
@@ -264,6 +277,7 @@ mod tests {
         let at = Duration::from_secs;
         peers.handle_look(&all, &all, true, at(1));
         assert_eq!(peers.handle_look(&all, &set(&[]), false, at(2)), [Step::Ask(A), Step::Ask(B)]);
+
         peers.handle_asked(A, false);
         peers.handle_asked(B, false);
         assert_eq!(peers.handle_look(&all, &set(&[]), false, at(3)), []);

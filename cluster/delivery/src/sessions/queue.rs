@@ -179,5 +179,6 @@ fn try_handshakes(io: &Io, credentials: &MasterCredentials) -> Duration {
         responder.handle_proof(&proof).ok()?;
         Some(answered.saturating_sub(began) + io.clock.monotonic().saturating_sub(went_on))
     };
+
     (0..TRIES).filter_map(|_| attempt()).min().unwrap_or_default()
 }

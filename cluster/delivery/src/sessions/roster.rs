@@ -110,6 +110,7 @@ impl SendQueue {
         if self.0.ended.is_cancelled() {
             return;
         }
+
         if !self.queue(Outbound { message, since: None }, QUEUE_BYTES_MAX, permit) {
             self.note_unread();
             self.end(vec![ToMinion::Bye {
@@ -260,15 +261,18 @@ impl Roster {
             if session.standby.is_none() {
                 session.shown = std::mem::take(&mut old.shown);
             }
+
             let reason = format!("{} attached again: the newer session stays", old.minion);
             let other = ToMinion::OtherAgent { number: session.agent.number };
             let other = old.agent.is_unaware_of(&session.agent).then_some(other);
             old.send_queue
                 .end(other.into_iter().chain([ToMinion::Bye { reason, retry_after_ms }]).collect());
         }
+
         if session.standby.is_some() {
             table.standbys.insert(session.public_key);
         }
+
         table.by_key.insert(session.public_key, session);
         replaced
     }
@@ -283,11 +287,13 @@ impl Roster {
         if session.send_queue.is_ended() {
             return false;
         }
+
         session.seat = Some(seat);
         session.shown = true;
         if session.agent.fanout_error.is_some() {
             table.without_fanout.insert(seat.ordinal.0);
         }
+
         table.accepted.insert(seat.ordinal.0, *key);
         table.ordinals.insert(seat.ordinal.0);
         table.recent.push_back((seat.given, seat.ordinal.0));
@@ -302,6 +308,7 @@ impl Roster {
         let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else {
             return;
         };
+
         let since = session.standby.as_ref().map(|before| before.since);
         let waits = standby.is_some();
         session.standby =
@@ -320,6 +327,7 @@ impl Roster {
         let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else {
             return;
         };
+
         let lacks_fanout = agent.fanout_error.is_some();
         session.agent = agent;
 
@@ -354,8 +362,10 @@ impl Roster {
         if count == 0 {
             return;
         }
+
         let mut standbys = self.standbys(|_| true);
         standbys.sort_by_key(|(_, standby)| Some(standby.primary) == spared);
+
         for (key, standby) in standbys.into_iter().take(count) {
             // Taken out at once, so that the next one that comes does not count it again.
             self.table.lock().standbys.remove(&key);
@@ -453,6 +463,7 @@ impl SessionTable {
     fn take(&mut self, key: &PublicKey) -> Option<Session> {
         let session = self.by_key.remove(key)?;
         self.standbys.remove(key);
+
         if let Some(seat) = session.seat
             && self.accepted.get(&seat.ordinal.0) == Some(key)
         {
@@ -504,6 +515,7 @@ mod tests {
         let old = first.send_queue.clone();
         assert!(roster.insert(first, 0).is_none());
         assert!(roster.accept(&PublicKey([1; 32]), SessionId(1), seat(7)));
+
         let (second, _drain) = session(1, 2);
         let replaced = roster.insert(second, 5).expect("the first");
         assert_eq!((replaced.id, replaced.seat), (SessionId(1), Some(seat(7))));
@@ -543,6 +555,7 @@ mod tests {
         for _ in 0..QUEUE_RESERVE {
             session.send_queue.push(Arc::clone(&message));
         }
+
         assert!(!session.send_queue.is_ended());
         session.send_queue.push(message);
         assert!(session.send_queue.is_ended());
@@ -561,23 +574,28 @@ mod tests {
                 stamp,
                 readers: None,
             };
+
             let result = Ok(Answer::Mine(vec![entry]));
             Arc::new(ToMinion::Reply { sequence: 1, revision: LogIndex(1), result })
         };
+
         let (session, mut drain) = session(1, 1);
         session.send_queue.push(large(QUEUE_BYTES_MAX));
         assert!(!session.send_queue.is_ended(), "one that nothing waits in front of always fits");
         assert!(!session.send_queue.offer(large(1), Duration::ZERO), "an offer waits for room");
+
         drain.recv().await.expect("the large one");
         for _ in 0..3 {
             session.send_queue.push(large(QUEUE_BYTES_MAX / 4));
         }
+
         assert!(!session.send_queue.is_ended() && !session.send_queue.is_unread());
         session.send_queue.push(large(QUEUE_BYTES_MAX / 2));
         assert!(session.send_queue.is_ended() && session.send_queue.is_unread());
         for _ in 0..3 {
             drain.recv().await.expect("what was queued");
         }
+
         assert_eq!(session.send_queue.0.bytes.load(Ordering::Relaxed), 0);
     }
 
@@ -596,6 +614,7 @@ mod tests {
                 Seat { given, ..seat(number.into()) }
             ));
         }
+
         assert_eq!(roster.table.lock().recent.len(), 61, "no longer than it matters");
         assert_eq!(
             roster.seated_since(Duration::from_secs(88)),

@@ -105,6 +105,7 @@ pub(crate) async fn run(
         shown: false,
         send_queue: send_queue.clone(),
     };
+
     let replaced = shared
         .roster
         .insert(session, REPLACED_RETRY_AFTER_MS)
@@ -112,6 +113,7 @@ pub(crate) async fn run(
     let replaced = replaced.map(|replaced| replaced.agent);
     let role = attach.role;
     tracing::debug!(%minion, ?role, "a minion attached");
+
     let own_entries = Semaphore::new(1);
     let who = Who {
         minion,
@@ -124,6 +126,7 @@ pub(crate) async fn run(
         own_entries,
         unpaid_steps: Arc::default(),
     };
+
     let who = Arc::new(who);
     let reader = Reader {
         shared: &shared,
@@ -150,10 +153,12 @@ pub(crate) async fn run(
         read_ahead: Arc::new(Semaphore::new(READ_AHEAD_PARTS)),
         notice_due: None,
     };
+
     tokio::join!(write(&shared, sender, drain, &who.send_queue), reader.run(receiver));
     if who.send_queue.is_unread() {
         shared.rejections.refuse_of(Reason::SessionUnread, who.minion.as_str());
     }
+
     match shared.roster.remove(&who.public_key, id) {
         Some(session) => shared.release(&session),
         // Evicted or replaced in the middle of being seated: presence may have learned of it after
@@ -165,6 +170,7 @@ pub(crate) async fn run(
         }
         None => {}
     }
+
     tracing::debug!(minion = %who.minion, "a minion left");
 }
 
@@ -240,11 +246,13 @@ struct Reader<'a> {
 impl Reader<'_> {
     async fn run(mut self, mut receiver: ServedReceiver) {
         let mut silence = pin!(tokio::time::sleep(silence_max(self.role)));
+
         // Over: messages are read. What a minion sends meanwhile waits in its own socket.
         let mut pause = pin!(tokio::time::sleep(Duration::ZERO));
         let mut gives_way = false;
         self.note_role();
         self.look();
+
         loop {
             tokio::select! {
                 biased;
@@ -325,6 +333,7 @@ impl Reader<'_> {
                 return self.end("this master cannot read its tables", RETRY_AFTER_MS);
             }
         };
+
         let Some(key_status) = key_status else {
             return if self.told.is_some() || self.role.is_standby() {
                 self.dismiss(KeyStatus::Deleted)
@@ -332,6 +341,7 @@ impl Reader<'_> {
                 self.submit()
             };
         };
+
         if farewell(key_status).is_some() {
             return self.dismiss(key_status);
         }
@@ -339,6 +349,7 @@ impl Reader<'_> {
             self.told = Some(key_status);
             self.who.send_queue.push(Arc::new(ToMinion::KeyStatus(key_status)));
         }
+
         if let KeyStatus::Accepted { ordinal } = key_status
             && !self.seating
             && !self.role.is_standby()
@@ -372,6 +383,7 @@ impl Reader<'_> {
             self.shared.rejections.refuse_of(Reason::StrangerRate, source);
             return self.end("too many new keys at once", RETRY_AFTER_MS);
         }
+
         let shared = Arc::clone(self.shared);
         let who = Arc::clone(self.who);
         let submit = async move {
@@ -381,6 +393,7 @@ impl Reader<'_> {
             settle(shared.replica.propose(ProposeRequest::control(Command::Key(key))).await)
                 .map(|_| ())
         };
+
         self.work.push(submit.map(Done::Submitted).boxed());
     }
 
@@ -431,6 +444,7 @@ impl Reader<'_> {
                 {
                     self.shared.presence.note_round_trip(&self.who.minion, round_trip_us);
                 }
+
                 let quorum = self.shared.replica.quorum().fresh;
                 self.who.send_queue.push(Arc::new(ToMinion::Pong { sequence, quorum }));
                 self.compare_agents();
@@ -486,9 +500,11 @@ impl Reader<'_> {
         {
             return;
         }
+
         if shown.load(Ordering::Relaxed) {
             self.shared.presence.note_agent(minion, &self.agent);
         }
+
         let others = self.shared.presence.agents_elsewhere(minion);
         if clones::compare(&self.agent, others.iter().chain(&self.replaced), send_queue) {
             self.reporting_clone = true;
@@ -504,6 +520,7 @@ impl Reader<'_> {
         if std::mem::replace(&mut self.proving, true) {
             return;
         }
+
         let shared = Arc::clone(self.shared);
         let who = Arc::clone(self.who);
         let prove = async move {
@@ -556,6 +573,7 @@ impl Reader<'_> {
                 result: Err(refusal),
             }));
         };
+
         let works = self.told.filter(|_| !self.role.is_standby());
         let Some(KeyStatus::Accepted { ordinal }) = works else {
             self.shared.rejections.refuse(Reason::NotAccepted);
@@ -565,15 +583,18 @@ impl Reader<'_> {
             self.shared.rejections.refuse(Reason::SessionCalls);
             return refuse(CallError::Busy { retry_after_ms: RETRY_AFTER_MS });
         }
+
         let now = self.shared.io.clock.monotonic();
         if let Err(refusal) =
             self.share.admit(&call, &self.who.minion, &self.shared.rejections, now)
         {
             return refuse(refusal);
         }
+
         let charge =
             if let Call::Return(parts) = &call { Some(self.window.charge(parts)) } else { None };
         let shared = Arc::clone(self.shared);
+
         let who = Arc::clone(self.who);
         let timeout = Duration::from_millis(deadline_ms.min(CALL_DEADLINE_MS_MAX));
         let read_ahead =
@@ -587,6 +608,7 @@ impl Reader<'_> {
                 }
                 None => (None, now),
             };
+
             let deadline = started + timeout;
             let (result, revision) = match answer(&shared, &who, ordinal, deadline, call).await {
                 Ok((answer, revision)) => (Ok(answer), revision),
@@ -597,6 +619,7 @@ impl Reader<'_> {
             drop(charge);
             Done::Called
         };
+
         self.work.push(answer.boxed());
     }
 }
@@ -622,6 +645,7 @@ async fn answer(
     let _memory = shared.value_memory.reserve(ordinal, &call).inspect_err(|_| {
         shared.rejections.refuse_of(Reason::SessionCalls, who.minion.as_str());
     })?;
+
     let _turn = match &call {
         Call::Plan(_) | Call::Startup(..) => None,
         // A pillar waits for the grains that were sent before it.
@@ -637,9 +661,11 @@ async fn answer(
         | Call::Files(_)
         | Call::MineGet { .. } => None,
     };
+
     if left().is_zero() {
         return Err(late(&shared.rejections));
     }
+
     let incarnation = who.attach.incarnation;
     let caller = Caller {
         minion: &who.minion,
@@ -649,6 +675,7 @@ async fn answer(
         deadline,
         unpaid_steps: &who.unpaid_steps,
     };
+
     carry_out(shared, &caller, call).await
 }
 
@@ -681,6 +708,7 @@ async fn seat(
             return Ok(());
         }
     }
+
     shared.make_room(left);
     let enrolled = settle_incarnation(shared, who, ordinal).await?;
     let capability = shared.publisher.lock().admit();
@@ -691,12 +719,14 @@ async fn seat(
         shared.publisher.lock().revoke(capability);
         return Ok(());
     }
+
     let key_status =
         shared.key_status(&who.minion, &who.public_key).map_err(|error| unreadable(&error))?;
     if key_status != Some(KeyStatus::Accepted { ordinal }) {
         leave(shared, who, key_status.unwrap_or(KeyStatus::Deleted));
         return Ok(());
     }
+
     who.shown.store(true, Ordering::Relaxed);
     shared.presence.attach(saltern_consensus::mesh::presence::Seat {
         minion: who.minion.clone(),
@@ -706,13 +736,16 @@ async fn seat(
         round_trip_us: None,
         agent: AgentReport::default(),
     });
+
     tell_master_list(shared, who);
     let address = shared.fanout_address();
     let key = shared.publisher.lock().key();
     if who.attach.credit {
         shared.credit.open(&who.send_queue);
     }
+
     who.send_queue.push(Arc::new(ToMinion::Grant(Grant { address, capability, key })));
+
     // Publishing knows the open jobs. If too many are being seated at once, its sweep finds this
     // one a moment later.
     let _ = shared.seated.try_send(ordinal);
@@ -732,6 +765,7 @@ async fn settle_incarnation(
     {
         return Ok(facts.enrolled);
     }
+
     let incarnation = who.attach.incarnation;
     let deadline = shared.io.clock.monotonic() + PROPOSE_TIMEOUT;
     let caller = Caller {
@@ -742,6 +776,7 @@ async fn settle_incarnation(
         deadline,
         unpaid_steps: &who.unpaid_steps,
     };
+
     // Its grains follow in a call of its own; until then the old ones are the best there is.
     report_facts(shared, &caller, before.map(|facts| facts.facts).unwrap_or_default()).await?;
     held()?.map(|facts| facts.enrolled).ok_or(CallError::Unknown)

@@ -136,12 +136,14 @@ mod tests {
             let (send_queue, _) = SendQueue::new(CancellationToken::new());
             Standby { primary: MasterId(2), preferred, since: second * since, send_queue }
         };
+
         let standbys: Vec<(u32, Standby)> = vec![
             (1, standby(5, true)),
             (2, standby(0, true)),
             (3, standby(0, false)),
             (4, standby(90, true)),
         ];
+
         let mut asked = BTreeMap::new();
         let home = |asked: &BTreeMap<u32, Duration>, budget, now: u32| {
             homecoming(&standbys, asked, second * 120, budget, second * now)
@@ -153,6 +155,7 @@ mod tests {
             "the one that waited longest first; one does not want to"
         );
         assert_eq!(home(&asked, 1, 130), [2], "no more than may go at once");
+
         asked.insert(2, second * 130);
         assert_eq!(home(&asked, 9, 131), [1], "asked a moment ago");
         assert_eq!(home(&asked, 9, 160), [2, 1], "and again if it did not come");

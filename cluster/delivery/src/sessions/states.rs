@@ -69,6 +69,7 @@ pub(super) async fn plan(
         shared.replica.confirm(left).await.map_err(|_| CallError::NoQuorum)?;
         hashes = read()?;
     }
+
     let reason = match hashes {
         Some(hashes) if hashes.len() <= HASHES_MAX => {
             return Ok((Answer::Plan(hashes), shared.replica.revision()));
@@ -80,6 +81,7 @@ pub(super) async fn plan(
                  or the plan has expired; make a new plan"
             .into(),
     };
+
     Err(CallError::Invalid(reason))
 }
 
@@ -88,12 +90,14 @@ fn hashes(state: &Tables, id: PlanId, ordinal: Ordinal) -> Result<Option<Vec<Str
     else {
         return Ok(None);
     };
+
     if let Some(within) = id.within {
         let opened = state.opened(&id.jid).map_err(|error| unreadable(&error))?;
         if opened.is_none_or(|opened| record.recorded.since(opened) > within) {
             return Ok(None);
         }
     }
+
     let Some(states) = record.outcome.value.as_object() else { return Ok(None) };
     Ok(states
         .values()
@@ -115,14 +119,17 @@ pub(super) async fn startup(
     let Some(request) = unused_request(state, caller, agent)? else {
         return Ok((Answer::Done, shared.replica.revision()));
     };
+
     // A whole fleet that starts at once must leave places for the jobs of operators.
     if state.open_jobs().len() > state.settings().open_jobs_max as usize / 2 {
         return Err(CallError::Busy { retry_after_ms: RETRY_AFTER_MS });
     }
+
     let mut owed = state
         .open_jobs_for(caller.ordinal)
         .into_iter()
         .filter_map(|owed| state.signed_job(&owed.jid).ok()??.peek().ok());
+
     if owed.any(|job| job.user == USER)
         || !shared.startups.admit(caller.ordinal, shared.io.clock.monotonic())
     {
@@ -130,6 +137,7 @@ pub(super) async fn startup(
             "those of an earlier start still run, or have just run".into(),
         ));
     }
+
     match jobs.submit(submit, USER, request).await {
         Ok((_, revision)) => Ok((Answer::Done, revision)),
         Err(failure) => Err(CallError::Invalid(failure.message)),
@@ -174,6 +182,7 @@ fn submission(caller: &Caller<'_>, startup: Startup) -> Result<Submit, CallError
             "sls_list and top_file may have {NAMES_BYTES_MAX} bytes: use the top file"
         )));
     }
+
     Ok(Submit {
         target: Target { kind: TargetKind::List, expression: caller.minion.to_string() },
         function: function.into(),

@@ -43,6 +43,7 @@ impl ValueMemory {
         if bytes < SMALL_BYTES {
             return Ok(None);
         }
+
         self.0
             .take(minion, bytes)
             .map(Some)

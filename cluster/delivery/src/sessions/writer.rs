@@ -40,6 +40,7 @@ pub(super) async fn write(
             () = send_queue.ended() => break,
             outbound = drain.recv() => outbound,
         };
+
         let Some(outbound) = outbound else { break };
         let quorum = || shared.replica.quorum().fresh;
         let Some(message) = outbound.open(shared.io.clock.monotonic(), quorum) else { continue };
@@ -49,6 +50,7 @@ pub(super) async fn write(
             // A minion that reads slowly must not keep a session open that has been ended.
             () = overdue(send_queue) => return,
         };
+
         match sent {
             Ok(()) => {
                 if let ToMinion::Reply { result: Ok(Answer::Recorded(_)), .. } = &*message {
@@ -72,6 +74,7 @@ pub(super) async fn write(
             }
         }
     }
+
     let stopping = [ToMinion::Bye {
         reason: "this master ends the session".into(),
         retry_after_ms: RETRY_AFTER_MS,
@@ -80,6 +83,7 @@ pub(super) async fn write(
         [] => &stopping,
         chosen => chosen,
     };
+
     for message in last {
         match tokio::time::timeout(LAST_WORDS_WITHIN, sender.send(message)).await {
             Ok(Ok(())) => {}

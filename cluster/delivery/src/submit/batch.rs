@@ -15,6 +15,7 @@ pub(super) fn check(submit: &Submit) -> Result<(), ApiError> {
     if submit.subset == Some(0) {
         return refuse("a subset of 0 minions is empty: give at least 1".into());
     }
+
     match submit.batch {
         Some(batch) if !batch.size.is_valid() => {
             refuse(format!("{:?} is no size of a batch", batch.size))

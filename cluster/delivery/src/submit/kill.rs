@@ -32,6 +32,7 @@ impl Jobs {
                 format!("the record of the job {jid} has been purged"),
             ));
         };
+
         let submit = Submit {
             target: held.job.target,
             function: KILL_JOB.into(),
@@ -42,6 +43,7 @@ impl Jobs {
             subset: None,
             raw_arguments: Vec::new(),
         };
+
         let user = actor.name.clone();
         let asker = Asker { actor: Some(actor), trace: None, user: &user, chosen: Some(running) };
         self.submit_for(asker, submit, request, within).await
@@ -63,6 +65,7 @@ mod tests {
     async fn a_job_that_runs_on_thousands_of_minions_can_be_ended() {
         let consensus = MemoryReplica::bootstrap(1).remove(0);
         let jobs = Jobs::signing_with(consensus.replica(), CLUSTER, Arc::new(master_key(1)));
+
         // Longer together than the longest target and the longest job.
         let mut running = RoaringBitmap::new();
         for number in 0..6_000_u32 {
@@ -73,6 +76,7 @@ mod tests {
             seed[..4].copy_from_slice(&number.to_be_bytes());
             running.insert(consensus.enrol(&minion, &Identity::from_seed(seed)).0);
         }
+
         let wide = Submit {
             target: Target::glob("*"),
             function: "cmd.run".into(),
@@ -83,9 +87,11 @@ mod tests {
             subset: None,
             raw_arguments: Vec::new(),
         };
+
         let opened =
             jobs.submit(wide, "root", RequestId::from_bytes([1; 16])).await.expect("a good job").0;
         assert_eq!(opened.targeted.len(), 6_000);
+
         running.remove_range(..5);
         let actor = Actor { name: "root".into(), role: Role::Admin, token: None };
         let request = RequestId::from_bytes([2; 16]);

@@ -186,10 +186,12 @@ impl Jobs {
         check(&submit, user)?;
         let mut call = invocation(&submit)?;
         let state = self.replica.tables();
+
         // What was acknowledged at any master before this call is in the targets: a copy may be
         // older than it seems.
         let quorum = self.replica.quorum();
         let cut_off = Duration::from_millis(quorum.stale_ms.unwrap_or(0));
+
         // Without contact an election may be under way; the longer there was none, the less is it
         // worth waiting for.
         let patience = if quorum.contact {
@@ -201,6 +203,7 @@ impl Jobs {
         if let Some(first) = self.recall(request)? {
             return Ok(first);
         }
+
         let (mut targets, unmatched) = match chosen {
             Some(chosen) => (chosen, Vec::new()),
             None => self.resolve(actor.as_ref(), &submit.target).await?,
@@ -213,6 +216,7 @@ impl Jobs {
         if targets.is_empty() {
             return Err(no_match(actor.as_ref()));
         }
+
         let usual_ms =
             if call.function == DEPLOY { DEPLOY_TTL_MS } else { state.settings().job_ttl_ms };
         let ttl_ms = submit.ttl_ms.unwrap_or(usual_ms);
@@ -220,20 +224,24 @@ impl Jobs {
         let mut targets = submit
             .subset
             .map_or_else(|| targets.clone(), |number| batch::subset(&targets, number, request));
+
         // Every minion gets the whole of it: a fleet that is one run of numbers takes some bytes
         // instead of eight thousand.
         targets.optimize();
+
         let Some(master_list) = state.master_list().and_then(|signed| signed.peek().ok()) else {
             return Err(ApiError::new(
                 ApiErrorCode::NoQuorum,
                 "this master has not caught up with its cluster yet",
             ));
         };
+
         if master_list.master(self.replica.id()).is_none() {
             let message =
                 "this master was removed from its cluster: ask another one; nothing was written";
             return Err(ApiError::new(ApiErrorCode::NoQuorum, message));
         }
+
         let is_admin = actor.as_ref().is_some_and(|actor| actor.role == Role::Admin);
         let by_admin = planned.as_ref().map_or(is_admin, |plan| plan.by_admin);
         let revisions = planned.map(|plan| plan.revisions);
@@ -259,6 +267,7 @@ impl Jobs {
             batched: batch_policy.is_some(),
             trace,
         };
+
         for attempt in 0..NAMING_ATTEMPTS {
             (job.jid, job.opened) = self.name(attempt);
             let signed = Signed::new(&job, &self.identity);
@@ -269,11 +278,13 @@ impl Jobs {
                 );
                 return Err(ApiError::new(ApiErrorCode::Invalid, message));
             }
+
             let opening = Opening { job: signed, batch_policy, actor: actor.clone() };
             if let Some(settled) = self.open(opening, named(request, attempt), within).await? {
                 return Ok(settled);
             }
         }
+
         Err(ApiError::new(ApiErrorCode::Busy, "every name for the job was taken: submit it again"))
     }
 
@@ -316,6 +327,7 @@ impl Jobs {
             None => JobCommand::Open { job },
             Some(batch_policy) => JobCommand::OpenBatch { job, policy: batch_policy },
         });
+
         let write =
             ProposeRequest::control(command).with_id(request).on_behalf_of(actor).within(within);
         let committed = self.replica.propose(write).await;
@@ -357,6 +369,7 @@ impl Jobs {
                 ApiError::new(ApiErrorCode::Conflict, message)
             }
         };
+
         Err(failure)
     }
 }
@@ -397,12 +410,14 @@ pub fn check(submit: &Submit, user: &str) -> Result<(), ApiError> {
             "{shown:?} is not a function: write MODULE.FUNCTION, for example test.ping"
         ));
     }
+
     if user.is_empty() || user.len() > NAME_BYTES_MAX {
         return refuse(format!(
             "the user's name has {} bytes, it must have 1 to {NAME_BYTES_MAX}",
             user.len()
         ));
     }
+
     if let Err(error) = check_depth(submit.arguments.iter().chain(submit.keywords.values())) {
         return refuse(format!("the arguments: {error}"));
     }
@@ -411,6 +426,7 @@ pub fn check(submit: &Submit, user: &str) -> Result<(), ApiError> {
             "the job has words beside arguments or keywords: give one or the other".into(),
         );
     }
+
     batch::check(submit)?;
     match submit.ttl_ms {
         Some(0) => refuse("a time to live of 0 ms expires at once: give at least 1".into()),
@@ -431,6 +447,7 @@ fn invocation(submit: &Submit) -> Result<Invocation, ApiError> {
             keywords: keywords.clone(),
         });
     }
+
     Invocation::from_words(function, words)
         .map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))
 }
@@ -479,12 +496,14 @@ mod tests {
         let mut mint = Mint::new(MasterId(107), LogicalTime::ZERO);
         let mut last = mint.mint(time(0)).0;
         assert_eq!(last.to_string(), "20261123000630000007", "the slot is the id modulo 100");
+
         for micros in [0, 50, 99, 100, 5_000, 10, 5_100] {
             let (jid, opened) = mint.mint(time(micros));
             assert!(jid > last, "{jid} after {last}");
             assert_eq!(JobId::mint(opened, 7), jid, "the job opened when its name says");
             last = jid;
         }
+
         mint.skip(NAMING_STEP_TICKS);
         assert!(mint.mint(time(0)).1 > time(1_000_000), "a second later");
     }
@@ -510,9 +529,11 @@ mod tests {
             subset: None,
             raw_arguments: Vec::new(),
         };
+
         for good in ["test.ping", "a.b.c", "_x.y_1"] {
             assert_eq!(check(&submit(good, Some(1)), "root"), Ok(()), "{good}");
         }
+
         for bad in
             ["", "ping", "test.", ".ping", "test ping", "test.pi ng", "test..ping", "tést.ping"]
         {
@@ -522,11 +543,13 @@ mod tests {
                 "{failure:?}"
             );
         }
+
         for ttl_ms in [0, TTL_MS_MAX + 1] {
             let failure = check(&submit("test.ping", Some(ttl_ms)), "root")
                 .expect_err("no such time to live");
             assert!(failure.message.contains(&ttl_ms.to_string()), "{failure:?}");
         }
+
         assert!(check(&submit("test.ping", None), "").is_err());
         let both =
             check(&Submit { raw_arguments: vec!["a".into()], ..submit("test.arg", None) }, "root");

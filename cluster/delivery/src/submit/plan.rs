@@ -30,6 +30,7 @@ pub(super) fn complete(
     if call.function != APPLY_PLAN {
         return Ok(None);
     }
+
     let PlanId { jid, within } =
         id_in(call).map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
     let held = state
@@ -42,6 +43,7 @@ pub(super) fn complete(
         );
         return Err(ApiError::new(ApiErrorCode::NotFound, message));
     };
+
     // An answer that has not come yet has not been read either.
     let so_far = state.time().since(plan.opened);
     let within = within
@@ -51,6 +53,7 @@ pub(super) fn complete(
         [PlanId { jid, within }.to_string().into()].into_iter().chain(plan.job.arguments).collect();
     call.keywords = plan.job.keywords;
     *targets &= plan.expected;
+
     // A busy branch must not spoil the plans of others. A minion that does need its files fails for
     // want of them.
     let mut revisions = plan.job.revisions.unwrap_or_default();
@@ -58,6 +61,7 @@ pub(super) fn complete(
         (TreeKind::Files, "saltenv", &mut revisions.files),
         (TreeKind::Pillar, "pillarenv", &mut revisions.pillar),
     ];
+
     for (tree, key, named) in trees {
         let own = call.keywords.get(key).and_then(Value::as_str).unwrap_or("base");
         named.retain(|name, commit| {
@@ -66,6 +70,7 @@ pub(super) fn complete(
             name.as_str() == own || usable.any(|revision| revision.commit == *commit)
         });
     }
+
     Ok(Some(Planned { revisions, by_admin: plan.job.by_admin }))
 }
 

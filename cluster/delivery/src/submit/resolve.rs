@@ -93,6 +93,7 @@ impl Request {
     fn new(tables: &Arc<Tables>, actor: Option<&Actor>, target: &Target) -> Self {
         let token = actor.and_then(|actor| tables.token(actor.token?));
         let sight = token.as_ref().map(|token| token.record.grant.sight()).unwrap_or_default();
+
         let grant = match actor {
             Some(Actor { token: Some(_), .. }) => {
                 token.map_or_else(Grant::viewer, |token| token.record.grant)
@@ -100,6 +101,7 @@ impl Request {
             Some(actor) => Grant::of(actor.role),
             None => Grant::admin(),
         };
+
         let caller = actor.map(|actor| actor.name.clone()).unwrap_or_default();
         Self { tables: Arc::clone(tables), target: target.clone(), caller, grant, sight }
     }

@@ -60,6 +60,7 @@ pub fn changes(
 ) -> Result<Option<Changes>, ViewError> {
     let jid = id.jid;
     let Some(held) = state.job(&jid)? else { return Ok(None) };
+
     // Returns that are recorded while this reads are left out, so that one time says what was
     // shown.
     let so_far = state.time().since(held.opened);
@@ -71,6 +72,7 @@ pub fn changes(
     if minions.is_empty() {
         return Ok(None);
     }
+
     let (changes, unchanged, errors, commands, absent) = Default::default();
     let revisions = held.job.revisions.unwrap_or_default();
     let changes = Changes {
@@ -83,6 +85,7 @@ pub fn changes(
         commands,
         missing: absent,
     };
+
     let mut grouping = Grouping { changes, distinct: BTreeMap::new(), bytes: 0 };
     let mut latest = held.opened;
     for (ordinal, minion, progress) in minions.iter().cloned() {
@@ -99,8 +102,10 @@ pub fn changes(
                 grouping.changes.missing.push(absent);
             }
         }
+
         check_size(jid, grouping.bytes)?;
     }
+
     let mut changes = grouping.finish();
     let is_whole = changes.missing.is_empty() && minions.len() == targeted;
     changes.plan = (held.job.function == PLAN)
@@ -120,6 +125,7 @@ pub fn drift(state: &Tables, sight: &Sight) -> Result<Vec<Drift>, ViewError> {
     let seen: RoaringBitmap = seen.map(|(ordinal, _)| ordinal.0).collect();
     let mut unknown_by_call = BTreeMap::new();
     let mut found = Vec::new();
+
     let mut later_jobs = Vec::new();
     let mut before = None;
     let mut bytes = 0;
@@ -127,6 +133,7 @@ pub fn drift(state: &Tables, sight: &Sight) -> Result<Vec<Drift>, ViewError> {
         let page = state.jobs(before, JOBS_PER_PAGE, false)?;
         let Some(last) = page.last() else { break };
         before = Some(last.jid);
+
         for job in page
             .iter()
             .map(|held| &held.job)
@@ -142,15 +149,18 @@ pub fn drift(state: &Tables, sight: &Sight) -> Result<Vec<Drift>, ViewError> {
                     else {
                         continue;
                     };
+
                     bytes += json!(drift).to_string().len();
                     check_size(job.jid, bytes)?;
                     unknown.remove(number);
                     found.push(drift);
                 }
             }
+
             later_jobs.push(job.jid);
         }
     }
+
     found.sort_by(|one, other| one.minion.cmp(&other.minion));
     found.dedup_by(|older, newer| older.minion == newer.minion && older.states.is_empty());
     Ok(found)
@@ -167,10 +177,12 @@ fn drift_of(
     let Some(record) = state.return_of(&jid, ordinal)? else { return Ok(None) };
     let Some(mut states) = states_of(&record.outcome.value) else { return Ok(None) };
     states.retain(StateSummary::is_drift);
+
     for run in later_jobs {
         if states.is_empty() {
             break;
         }
+
         let later =
             state.return_of(run, ordinal)?.and_then(|record| states_of(&record.outcome.value));
         let newer = later.iter().flatten().filter(|it| {
@@ -179,6 +191,7 @@ fn drift_of(
         let outdated: BTreeSet<_> = newer.map(|it| (&it.id, &it.function, &it.name)).collect();
         states.retain(|it| !outdated.contains(&(&it.id, &it.function, &it.name)));
     }
+
     Ok(Some(Drift { minion: record.minion, jid, checked: record.recorded, states }))
 }
 
@@ -206,15 +219,18 @@ impl Grouping {
             );
             return;
         };
+
         let entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
         let lists =
             entries.flat_map(|entry| [&entry["__template_commands__"], &entry["__commands__"]]);
         for command in lists.filter_map(Value::as_array).flatten().take(STATES_MAX) {
             self.bytes += list_under(&mut self.changes.commands, text(command), minion);
         }
+
         if states.iter().all(|state| state.status == StateStatus::Unchanged) {
             self.changes.unchanged.push(minion.clone());
         }
+
         for (position, state) in
             states.into_iter().enumerate().filter(|(_, it)| it.status != StateStatus::Unchanged)
         {
@@ -257,6 +273,7 @@ fn list_under(
 fn state_of(tag: &str, entry: &Value) -> Option<StateSummary> {
     let module = tag.split_once("_|-")?.0;
     let function = tag.rsplit_once("_|-")?.1;
+
     let [id, name, source, comment] =
         ["__id__", "name", "__source__", "comment"].map(|key| text(&entry[key]));
     let mut changes = entry.get("changes")?.clone();
@@ -270,10 +287,12 @@ fn state_of(tag: &str, entry: &Value) -> Option<StateSummary> {
         Some(true) if entry["__may_run__"] == true => StateStatus::MayRun,
         Some(true) => StateStatus::Unchanged,
     };
+
     if let Some(changes) = changes.as_object_mut().filter(|_| module == "cmd") {
         changes.shift_remove("pid");
         changes.shift_remove("cmd");
     }
+
     Some(StateSummary {
         id,
         function: format!("{module}.{function}"),

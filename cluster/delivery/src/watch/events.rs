@@ -45,6 +45,7 @@ impl Newest {
         let newest = Self { ring: Arc::new(Mutex::new(Ring::new(0))), pushed: Arc::default() };
         let kept = newest.clone();
         replica.observe(Box::new(move |entries| kept.push(entries)));
+
         // Under the lock: no entry behind this revision has been pushed yet, and none will be
         // missed.
         let mut ring = newest.ring.lock();
@@ -86,6 +87,7 @@ pub fn events(
 ) -> impl Stream<Item = Event> + Send + 'static {
     let pushed = newest.pushed.subscribe();
     let changes = presence.subscribe();
+
     let notices = rejections.subscribe();
     let quarantined = replica.quarantined();
     let cursor = from.unwrap_or_else(|| Cursor::behind(newest.ring.lock().newest()));
@@ -99,6 +101,7 @@ pub fn events(
         quarantined,
         queue: VecDeque::new(),
     };
+
     futures::stream::unfold(source, |mut source| async move {
         source.next().await.map(|event| (event, source))
     })
@@ -110,11 +113,13 @@ impl Source {
             if let Some(event) = self.queue.pop_front() {
                 return Some(event);
             }
+
             // Before it looks: what is pushed while it does wakes it again.
             self.pushed.borrow_and_update();
             if self.read() {
                 continue;
             }
+
             let now = self.replica.now();
             tokio::select! {
                 pushed = self.pushed.changed() => pushed.ok()?,
@@ -176,6 +181,7 @@ fn gap(after: Cursor, floor: u64, time: LogicalTime) -> Event {
                    with the same Last-Event-ID",
         "_stamp": time,
     });
+
     let Cursor { revision, position } = Cursor::behind(floor);
     Event { tag: "salt/gap".into(), revision: LogIndex(revision), position, time, data }
 }
@@ -244,6 +250,7 @@ pub fn of_entry(entry: &AppliedEntry, state: &Tables) -> Vec<Event> {
         let position = cast::saturating::<u32>(events.len());
         events.push(Event { tag, revision: entry.revision, position, time: entry.time, data });
     };
+
     let mut jobs = BTreeMap::new();
     for effect in &entry.effects {
         match effect {
@@ -297,6 +304,7 @@ pub fn of_entry(entry: &AppliedEntry, state: &Tables) -> Vec<Event> {
             Effect::JobAccepted { .. } | Effect::Settled { .. } | Effect::Replaced => {}
         }
     }
+
     events
 }
 
@@ -309,6 +317,7 @@ fn key_data(record: &KeyRecord, deleted: bool) -> Value {
         KeyState::Rejected => "reject",
         KeyState::Denied => "denied",
     };
+
     json!({
         "id": record.minion,
         "act": act,
@@ -322,6 +331,7 @@ fn new_data(job: &Job, state: &Tables) -> Value {
     let mut minions: Vec<MinionId> =
         job.targets.iter().filter_map(|ordinal| state.name_of(Ordinal(ordinal))).collect();
     minions.sort();
+
     let mut data = json!({
         "jid": job.jid,
         "tgt_type": job.target.kind,
@@ -333,6 +343,7 @@ fn new_data(job: &Job, state: &Tables) -> Value {
         "minions": minions,
         "missing": [],
     });
+
     put_trace(&mut data, job);
     data
 }
@@ -364,9 +375,11 @@ fn return_data(record: &ReturnRecord, job: Option<&Job>) -> Value {
         "interrupted": matches!(outcome.kind, OutcomeKind::Interrupted),
         "master": record.via,
     });
+
     if let Some(job) = job {
         put_trace(&mut data, job);
     }
+
     data
 }
 
@@ -375,6 +388,7 @@ fn batch_data(jid: JobId, ordinals: &RoaringBitmap, state: &Tables) -> Value {
     let mut minions: Vec<MinionId> =
         ordinals.iter().filter_map(|ordinal| state.name_of(Ordinal(ordinal))).collect();
     minions.sort();
+
     let stands = state.batch_of(&jid);
     json!({
         "jid": jid,
@@ -408,6 +422,7 @@ mod tests {
         let public_key = master_key(9).public_key();
         let newest = Newest::of(&consensus);
         let mut subscriber = consensus.subscribe();
+
         let submit = |number| {
             let minion = MinionId::new(format!("web-{number}")).expect("an id");
             consensus
@@ -415,11 +430,13 @@ mod tests {
                 .revision
                 .0
         };
+
         let applied: Vec<_> = (0..1100).map(submit).collect();
         assert!(
             matches!(subscriber.recv().await, Err(RecvError::Lagged(_))),
             "the burst was too short"
         );
+
         let held = |behind| newest.ring.lock().after(Cursor::behind(behind), usize::MAX);
         assert_eq!(
             held(before).expect("no gap").iter().map(|entry| entry.index).collect::<Vec<_>>(),

@@ -67,9 +67,11 @@ pub fn follow(
         queue: VecDeque::new(),
         done: false,
     };
+
     if !follower.replay()? {
         return Ok(None);
     }
+
     let next = |mut follower: Follower| async move {
         follower.next().await.map(|event| (event, follower))
     };
@@ -97,14 +99,17 @@ impl Follower {
                 }
                 None => {}
             }
+
             if self.done {
                 return None;
             }
+
             let missed = match self.effects.recv().await {
                 Ok(entry) => self.handle_entry(&entry),
                 Err(RecvError::Lagged(_)) => true,
                 Err(RecvError::Closed) => return None,
             };
+
             if missed {
                 match self.replay() {
                     Ok(true) => {}
@@ -122,10 +127,12 @@ impl Follower {
     fn replay(&mut self) -> Result<bool, StoreError> {
         let state = Arc::clone(self.replica.tables());
         let revision = self.replica.revision();
+
         // Read first: whatever is recorded once the job is done is in the answers read after it.
         let Some(held) = state.job(&self.jid)? else { return Ok(false) };
         self.opened = held.opened;
         self.master_list = master_list_of(&state);
+
         let standing = state.progress(&self.jid)?;
         for (ordinal, minion, progress) in standing {
             let recorded =
@@ -136,11 +143,13 @@ impl Follower {
             self.names.insert(ordinal, minion);
             self.handle_settled(ordinal, progress);
         }
+
         if held.done.is_some() {
             self.finish(revision);
         } else {
             self.handle_batch();
         }
+
         Ok(true)
     }
 
@@ -175,6 +184,7 @@ impl Follower {
                 | Effect::Settings { .. } => {}
             }
         }
+
         replaced
     }
 
@@ -200,6 +210,7 @@ impl Follower {
             // Told with the return itself.
             Progress::Returned | Progress::Failed | Progress::Interrupted => return,
         }
+
         let Some(minion) = self.names.get(&ordinal) else { return };
         if let Entry::Vacant(untold) = self.told.entry(ordinal) {
             untold.insert(Sent::Missing);

@@ -69,11 +69,13 @@ pub fn known(
     let (Some(job), Some(progress)) = (state.job(&jid)?, state.progress_of(&jid, ordinal)?) else {
         return Ok(None);
     };
+
     let name = |id| super::view::master_name(id, master_list);
     let answer = state.return_of(&jid, ordinal)?.map(|record| {
         let via = name(record.via);
         (record, via)
     });
+
     Ok(Some(Known {
         jid,
         minion: minion.clone(),
@@ -104,6 +106,7 @@ pub fn history(known: &Known) -> JobHistory {
     let mut steps = vec![opened(known)];
     steps.extend(turn(known));
     steps.extend(middle(known));
+
     if known.conflicts > 0 {
         let text = format!(
             "{} pieces of another answer came later and are kept beside the recorded one: \
@@ -112,10 +115,12 @@ pub fn history(known: &Known) -> JobHistory {
         );
         steps.push(HistoryStep { at: None, step: HistoryStepKind::Conflict, text });
     }
+
     let cloned = known.cloned.filter(|_| known.answer.is_none());
     steps.extend(cloned.map(|since| {
         step(Some(since), HistoryStepKind::Presence, format!("{minion} is {CLONED}"))
     }));
+
     steps.extend(
         known
             .whereabouts
@@ -123,6 +128,7 @@ pub fn history(known: &Known) -> JobHistory {
             .iter()
             .map(|trouble| step(None, HistoryStepKind::Presence, trouble)),
     );
+
     let remedy = cloned.map(|_| remedy_for_clone(minion)).or_else(|| remedy(known));
     JobHistory { jid: *jid, minion: minion.clone(), state: *state, steps, remedy }
 }
@@ -146,6 +152,7 @@ fn turn(known: &Known) -> Option<HistoryStep> {
     if !known.batched {
         return None;
     }
+
     match known.progress {
         (Progress::Held, _) => Some(step(
             None,
@@ -298,6 +305,7 @@ fn answered(known: &Known) -> Vec<HistoryStep> {
             format!("{minion} returned; what, has been purged"),
         )];
     };
+
     let ran = if known.progress.0 == Progress::Interrupted {
         format!(
             "{minion} accepted it, and a crash took it before it had a result; \
@@ -308,6 +316,7 @@ fn answered(known: &Known) -> Vec<HistoryStep> {
         let code = record.outcome.retcode;
         format!("{minion} accepted it, and it ended after {ms} ms with {code}")
     };
+
     vec![
         step(None, HistoryStepKind::Accepted, ran),
         step(
@@ -428,6 +437,7 @@ mod tests {
                  the job was opened",
             ),
         ];
+
         assert_eq!(told(&known), expect.map(|(kind, text)| (kind, text.to_owned())));
         assert_eq!(history(&known).remedy, None);
     }
@@ -517,6 +527,7 @@ mod tests {
             value: Value::Null,
             duration_ms: 120,
         };
+
         let mut known = Known { batched: true, conflicts: 2, ..waiting() };
         let record = ReturnRecord {
             jid: known.jid,
@@ -526,6 +537,7 @@ mod tests {
             via: MasterId(3),
             recorded: at(5),
         };
+
         known.progress = (Progress::Returned, at(5));
         known.answer = Some((record, "m3".into()));
         let told = told(&known);
@@ -533,6 +545,7 @@ mod tests {
         assert_eq!(told[2].1, "web-b accepted it, and it ended after 120 ms with 0");
         assert_eq!(told[3].1, "its result came through m3, and a majority had it on disk");
         assert_eq!(history(&known).steps[3].at, Some(at(5)));
+
         known.progress.0 = Progress::Interrupted;
         assert!(told_contains(&known, "a crash took it"));
     }

@@ -31,6 +31,7 @@ const STARTS_MAX: usize = 100;
 pub(super) fn of_change(change: &Change, state: &Tables, time: LogicalTime) -> Vec<Event> {
     let master_list = state.master_list().and_then(|signed| signed.peek().ok());
     let name = |master| master_name(master_list.as_ref(), master);
+
     let event = |tag: &str, data: Value| Event {
         tag: tag.to_owned(),
         revision: LogIndex(0),
@@ -38,13 +39,16 @@ pub(super) fn of_change(change: &Change, state: &Tables, time: LogicalTime) -> V
         time,
         data,
     };
+
     let mut events = Vec::new();
+
     // Salt's event does not report moves.
     let turned: Vec<(&MinionId, bool)> = {
         let new = change.new().map(|(id, _)| (id, true));
         let lost = change.lost().map(|(id, _)| (id, false));
         new.chain(lost).collect()
     };
+
     for some in turned.chunks(NAMED_MAX) {
         let of = |wanted| {
             some.iter().filter(|(_, new)| *new == wanted).map(|(id, _)| *id).collect::<Vec<_>>()
@@ -52,8 +56,10 @@ pub(super) fn of_change(change: &Change, state: &Tables, time: LogicalTime) -> V
         let data = json!({ "new": of(true), "lost": of(false), "_stamp": time });
         events.push(event("salt/presence/change", data));
     }
+
     let at = |(id, master): (&MinionId, MasterId)| json!({ "id": id, "master": name(master) });
     let came: Vec<Value> = change.new().map(at).collect();
+
     let left: Vec<Value> = change.lost().map(at).collect();
     let moved = change
         .moved()
@@ -68,6 +74,7 @@ pub(super) fn of_change(change: &Change, state: &Tables, time: LogicalTime) -> V
             events.push(event(tag, json!({ "minions": some, "_stamp": time })));
         }
     }
+
     if came.len() <= STARTS_MAX {
         for (minion, _) in change.new() {
             let text = format!("Minion {minion} started at {time}");
@@ -75,6 +82,7 @@ pub(super) fn of_change(change: &Change, state: &Tables, time: LogicalTime) -> V
             events.push(event(&format!("salt/minion/{minion}/start"), data));
         }
     }
+
     events
 }
 
@@ -112,12 +120,14 @@ mod tests {
         assert_eq!(data("salt/presence/change")["new"], json!(["web-1"]));
         assert_eq!(data("salt/presence/change")["lost"], json!(["web-2"]));
         assert_eq!(data("salt/minion/connected")["minions"][0]["id"], "web-1");
+
         let lost = json!([{ "id": "web-2", "master": "master 7" }]);
         assert_eq!(
             data("salt/minion/disconnected")["minions"],
             lost,
             "a master that is gone is known by its number"
         );
+
         let moved = &data("salt/minion/moved")["minions"];
         assert_eq!((&moved[0]["id"], &moved[0]["from"]), (&json!("web-3"), &json!("master 7")));
         assert!(events.iter().all(|event| event.revision == LogIndex(0)));
@@ -132,11 +142,13 @@ mod tests {
             fleet.iter().flat_map(|event| event.data["minions"].as_array().expect("a list"));
         let named: BTreeSet<&str> = named.filter_map(|minion| minion["id"].as_str()).collect();
         assert_eq!(named.len(), 2_000);
+
         let back = events(&change((0..2_000).map(|number| (number, None, Some(2)))));
         assert_eq!(
             tags(&back),
             BTreeMap::from([("salt/minion/connected", 4), ("salt/presence/change", 4)])
         );
+
         let few = events(&change((0..STARTS_MAX).map(|number| (number, None, Some(2)))));
         assert_eq!(few.len(), 2 + STARTS_MAX, "machines that start each have their own");
     }

@@ -117,6 +117,7 @@ impl Ring {
         if entry.index <= self.newest {
             return;
         }
+
         self.newest = entry.index;
         if entry.effects.iter().any(|effect| matches!(effect, Effect::Replaced)) {
             self.reset(entry.index);
@@ -125,9 +126,11 @@ impl Ring {
         if !entry.effects.iter().any(is_told) {
             return;
         }
+
         let weight = entry.effects.iter().map(weigh).sum();
         self.bytes += weight;
         self.entries.push_back((entry, weight));
+
         while self.entries.len() > self.entries_max
             || (self.bytes > self.bytes_max && self.entries.len() > 1)
         {
@@ -149,10 +152,12 @@ impl Ring {
         if cursor < Cursor::behind(self.floor) {
             return Err(Gap { floor: self.floor });
         }
+
         let first = match cursor.position {
             u32::MAX => cursor.revision.saturating_add(1),
             _ => cursor.revision,
         };
+
         let start = self.entries.partition_point(|(entry, _)| entry.index < first);
         Ok(self
             .entries
@@ -254,6 +259,7 @@ mod tests {
             if page.is_empty() {
                 return Ok(());
             }
+
             for entry in page {
                 for position in 0..u32::try_from(entry.effects.len()).expect("few") {
                     let at = Cursor { revision: entry.index, position };
@@ -277,6 +283,7 @@ mod tests {
             let mut log: Vec<Arc<AppliedEntry>> = Vec::new();
             let mut applied = [0_usize; 3];
             let mut at = 0;
+
             let mut cursor = Cursor::behind(0);
             let mut seen = Vec::new();
             let mut from = cursor;
@@ -305,6 +312,7 @@ mod tests {
                         if let Some(last) = seen.last().copied().filter(|_| dice(2) == 0) {
                             cursor = last;
                         }
+
                         if let Err(Gap { floor }) = read(&rings[at], &mut cursor, &mut seen) {
                             gaps += 1;
                             assert!(cursor < Cursor::behind(floor), "a gap that is none");
@@ -315,6 +323,7 @@ mod tests {
                     _ => {}
                 }
             }
+
             let all = log.iter().flat_map(|entry| {
                 let events = u32::try_from(entry.effects.len()).expect("few");
                 (0..events).map(|position| Cursor { revision: entry.index, position })
@@ -323,6 +332,7 @@ mod tests {
             assert_eq!(seen, expect, "seed {seed}");
             whole += seen.len();
         }
+
         assert!(gaps > 20 && whole > 2000, "{gaps} gaps, {whole} events: nothing was tried");
     }
 
@@ -340,6 +350,7 @@ mod tests {
             Ok(0),
             "not applied here yet"
         );
+
         ring.push(entry(101, 0));
         assert_eq!((ring.newest(), ring.floor), (101, 90));
         let mut replaced = AppliedEntry::clone(&entry(200, 0));
@@ -361,6 +372,7 @@ mod tests {
         ] {
             assert_eq!(good.to_string().parse(), Ok(good));
         }
+
         for wrong in [
             "",
             "5",

@@ -61,8 +61,10 @@ pub fn job_view(
 ) -> Result<Option<JobView>, ViewError> {
     let Some(held) = state.job(&jid)? else { return Ok(None) };
     let master_list = master_list_of(state);
+
     // Before the returns: a minion that answers in between is then found in both, never in neither.
     let progress = state.progress(&jid)?;
+
     let (returns, next) = read_returns(state, jid, wanted, master_list.as_ref())?;
     let mut minions = Vec::new();
     let mut absent = Vec::new();
@@ -75,9 +77,11 @@ pub fn job_view(
         }
         minions.push(minion);
     }
+
     let unmatched = explain_unmatched(state, &held.job.unmatched);
     minions.sort();
     absent.sort_by(|one, other| one.minion.cmp(&other.minion));
+
     let summary = summary(&JobSummaryRecord {
         jid,
         opened: held.opened,
@@ -87,6 +91,7 @@ pub fn job_view(
         batch: held.batch,
         job: held.job,
     });
+
     let master = master_name(summary.1, master_list.as_ref());
     let coverage = Some(presence.coverage().into());
     Ok(Some(JobView {
@@ -125,6 +130,7 @@ fn read_returns(
         {
             view.value = text.chars().take(SHORTENED_CHARS).collect::<String>().into();
         }
+
         returns.insert(record.minion, view);
         match *wanted {
             Returns::All(bytes_max) if bytes > bytes_max => {
@@ -134,6 +140,7 @@ fn read_returns(
             Returns::All(_) | Returns::After(_) | Returns::Shortened(_) => {}
         }
     }
+
     Ok((returns, None))
 }
 
@@ -171,6 +178,7 @@ pub fn reason(progress: Progress, whereabouts: &Whereabouts) -> String {
             Some("disconnected: not seen since this master started".to_owned())
         }
     };
+
     match progress {
         Progress::Waiting => away().unwrap_or_else(|| "not delivered yet".into()),
         Progress::Accepted => match away() {
@@ -199,6 +207,7 @@ pub fn return_view(record: &ReturnRecord, master_list: Option<&MasterList>) -> R
         OutcomeKind::Finished if success => Progress::Returned,
         OutcomeKind::Finished | OutcomeKind::Refused => Progress::Failed,
     };
+
     ReturnView {
         value,
         retcode,
@@ -269,6 +278,7 @@ mod tests {
     #[test]
     fn every_missing_minion_has_a_reason() {
         use Presentness::{Connected, Disconnected, Unknown};
+
         let since = LogicalTime::from_unix_micros(1_795_392_390_290_128);
         for (progress, presence, since, expect) in [
             (Progress::Waiting, Connected, None, "not delivered yet"),

@@ -93,6 +93,7 @@ impl LargeFiles {
         if room.free_bytes.saturating_sub(size) < room.reserve_bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
+
         let file = Arc::new(tempfile::tempfile_in(&self.dir)?);
         let (tell, written) = watch::channel(0);
         let writer = Writer { file: Arc::clone(&file), written: tell, stop: self.stop.clone() };
@@ -111,6 +112,7 @@ impl LargeFiles {
                 .with(TreeKind::Files, move |repository| repository.copy(id, &mut writer))
                 .await;
             drop(turn);
+
             match copied {
                 Ok(()) => tokio::time::sleep(KEEP).await,
                 Err(error) => {
@@ -118,6 +120,7 @@ impl LargeFiles {
                 }
             }
         };
+
         tokio::select! {
             biased;
             () = readers.closed() => {}

@@ -147,8 +147,10 @@ impl FileServer {
                 "a read names {count} objects: ask for 1 to {OBJECTS_PER_READ_MAX}"
             )));
         }
+
         self.files.require(TreeKind::Files, read.revision).await?;
         let mut offset = read.offset;
+
         let mut room = read.length.min(FETCH_PART_BYTES_MAX) as u64;
         let contents = {
             let _turn = self.readers.acquire().await;
@@ -159,10 +161,12 @@ impl FileServer {
                     .with(TreeKind::Files, move |repository| objects.sizes(repository, &read))
                     .await?);
             }
+
             self.files
                 .with(TreeKind::Files, move |repository| objects.find(repository, &read, room))
                 .await?
         };
+
         let mut parts = Vec::new();
         for content in contents {
             let size = content.size();
@@ -175,6 +179,7 @@ impl FileServer {
             room -= end - start;
             parts.push(Part { size, body });
         }
+
         Ok(parts)
     }
 
@@ -185,6 +190,7 @@ impl FileServer {
                         file_recv_bytes_max BYTES`"
                 .into());
         }
+
         let dir = Arc::clone(&self.received).lock_owned().await;
         let limits = received::Limits {
             quota,
@@ -192,6 +198,7 @@ impl FileServer {
             now: UNIX_EPOCH
                 + Duration::from_micros(self.files.consensus().clock().wall_unix_micros()),
         };
+
         let stored =
             tokio::task::spawn_blocking(move || received::store(&dir, &minion, &push, limits))
                 .await;
@@ -248,6 +255,7 @@ impl Objects {
             ObjectName::Modes => view.root().modes,
             ObjectName::Path(path) => view.entry(path)?.map(|entry| entry.id),
         };
+
         id.ok_or_else(|| {
             RepositoryError::Refused(format!("the revision {revision} has no {name:?}"))
         })
@@ -274,6 +282,7 @@ impl Objects {
         if let Some(content) = self.contents.get(id) {
             return Ok(content);
         }
+
         let info = repository.infos(&[id])?.pop().flatten().ok_or(RepositoryError::Missing(id))?;
         Ok(if info.kind == ObjectKind::Blob && info.size > SMALL_BYTES_MAX {
             self.contents.insert(id, Content::Large { id, size: info.size }, OBJECT_OVERHEAD_BYTES)

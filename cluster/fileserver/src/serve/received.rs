@@ -47,6 +47,7 @@ pub(super) fn store(all: &Path, minion: &MinionId, push: &Push, limits: Limits) 
             "{path:?} names no file, or the part lies behind its end"
         )));
     }
+
     let incoming = own.join("incoming");
     let dest = own.join("files").join(names.join("/"));
     let partial = incoming.join(id.to_string());
@@ -56,6 +57,7 @@ pub(super) fn store(all: &Path, minion: &MinionId, push: &Push, limits: Limits) 
     if held != *offset && *offset > 0 {
         return Ok(if held < *size { held } else { 0 });
     }
+
     let least = quota.div_ceil(ENTRIES_MAX);
     let needed = size.saturating_add(least * names.len() as u64);
     let refuse = |cause: String| {
@@ -63,18 +65,21 @@ pub(super) fn store(all: &Path, minion: &MinionId, push: &Push, limits: Limits) 
         let _ = fs::remove_file(&partial);
         Err(io::Error::other(cause))
     };
+
     if used(&own, [&partial, &dest], least)?.saturating_add(needed) > quota {
         return refuse(format!(
             "{size} more bytes from {minion} exceed file_recv_bytes_max ({quota}): raise it, \
              or clear minions/{minion} on the master. A broken push counts for ten minutes"
         ));
     }
+
     if (size - offset).saturating_add(HEADROOM_BYTES) > room_bytes {
         return refuse(format!(
             "{size} more bytes would leave the master less than 1 GiB above its disk's reserve: \
              clear minions/ there, or make room"
         ));
     }
+
     let mut file = File::options().append(true).create(true).open(&partial)?;
     file.set_len(*offset)?;
     file.write_all(body)?;
@@ -82,6 +87,7 @@ pub(super) fn store(all: &Path, minion: &MinionId, push: &Push, limits: Limits) 
     if held == *size {
         finish(&partial, *id, &dest, &own).inspect_err(|_| drop(fs::remove_file(&partial)))?;
     }
+
     Ok(held)
 }
 
@@ -106,12 +112,15 @@ fn finish(partial: &Path, id: ObjectId, dest: &Path, own: &Path) -> io::Result<(
         hasher.update(file.buffer());
         file.consume(file.buffer().len());
     }
+
     if hasher.finish() != Ok(id) {
         return Err(io::Error::other("the file changed while it was sent: push a copy of it"));
     }
+
     file.get_ref().sync_all()?;
     fs::create_dir_all(dest.parent().unwrap_or(own))?;
     fs::rename(partial, dest)?;
+
     // The minion may remove its own copy next.
     let mut dirs =
         dest.ancestors().skip(1).take_while(|dir| *dir != own).chain(own.ancestors().take(3));

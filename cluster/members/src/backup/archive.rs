@@ -59,6 +59,7 @@ pub fn write(
         what: "the master list in the tables".into(),
         cause: error.to_string(),
     })?;
+
     let head = ArchiveHead {
         format: FORMAT,
         version: env!("CARGO_PKG_VERSION").into(),
@@ -70,6 +71,7 @@ pub fn write(
         by: credentials.master,
         members: master_list.masters.iter().map(member).collect(),
     };
+
     let mut bytes = 0;
     let mut pass = |piece: Vec<u8>| {
         bytes += piece.len() as u64;
@@ -79,11 +81,13 @@ pub fn write(
     if pass(begin).is_break() {
         return Err(ArchiveWriteError::Unwanted);
     }
+
     let mut row =
         |table: &'static str, key: &[u8], value: &[u8]| match writer.row(table, key, value) {
             Some(section) => pass(section),
             None => ControlFlow::Continue(()),
         };
+
     let mut counts = export.rows(&mut row)?.ok_or(ArchiveWriteError::Unwanted)?;
     let mut environments_lacking = 0;
     for tree in TreeKind::ALL {
@@ -97,17 +101,20 @@ pub fn write(
                 counts.insert("environments_lacking".into(), environments_lacking);
             }
         }
+
         revisions
             .rows(tree, &commits, &mut row)?
             .continue_value()
             .ok_or(ArchiveWriteError::Unwanted)?;
         counts.insert(format!("{tree}_revisions"), commits.len() as u64);
     }
+
     let certificate = credentials.certificate.clone();
     let end = writer.finish(counts, certificate, |seal| Signed::new(seal, &credentials.identity));
     if pass(end).is_break() {
         return Err(ArchiveWriteError::Unwanted);
     }
+
     Ok(Written { revision: head.revision, time: head.time, bytes, environments_lacking })
 }
 

@@ -192,6 +192,7 @@ impl fmt::Display for Restored {
         )?;
         writeln!(f, "cluster         {} (generation {})", self.cluster, self.generation)?;
         writeln!(f, "master          {} ({})", self.name, self.master)?;
+
         writeln!(
             f,
             "holds           {} accepted keys, {} jobs, {} returns, {} mine values",
@@ -200,10 +201,12 @@ impl fmt::Display for Restored {
             count("returns"),
             count("mine_values")
         )?;
+
         write!(f, "{}", self.files)?;
         writeln!(f, "cancelled       {} jobs that were open", count("jobs_open"))?;
         writeln!(f, "data directory  {}", self.data_dir.display())?;
         writeln!(f)?;
+
         if self.practice {
             writeln!(
                 f,
@@ -217,6 +220,7 @@ impl fmt::Display for Restored {
                  more."
             )?;
         }
+
         writeln!(
             f,
             "All API tokens are revoked, because the backup may be older than a revocation."
@@ -256,11 +260,13 @@ pub fn restore(
         let archive = archive.head.ca.fingerprint().to_string();
         return Err(RestoreError::OtherKey { root_key, archive });
     }
+
     let generation =
         request.generation.unwrap_or(archive.head.generation.saturating_add(GENERATIONS_SKIPPED));
     if generation <= archive.head.generation {
         return Err(RestoreError::Generation { wanted: generation, held: archive.head.generation });
     }
+
     begin(disk, dir, began)?;
     let state = import(request, Arc::clone(engine), dir)?;
     let files = Wanted::of(&state).gather(dir, &[])?;
@@ -271,6 +277,7 @@ pub fn restore(
     let log: Log<StoredEntry> =
         Log::open(engine.as_ref(), &dir.join(LOG), FlushBy::Thread, StoreHealth::new())?;
     force_new_cluster::begin(&log, &state)?;
+
     force_new_cluster::carry_on(
         &log,
         &state,
@@ -278,11 +285,13 @@ pub fn restore(
         &credentials.endpoints.mesh,
         files.entries(force_new_cluster),
     )?;
+
     state.flush()?;
     drop((log, state));
     bootstrap::prepare(disk, entropy, config, &credentials, None)?;
     let marker = dir.join(RESTORING_FILE);
     disk.remove(&marker).map_err(|source| RestoreError::File { path: marker, source })?;
+
     Ok(Restored {
         cluster,
         former: archive.head.cluster,
@@ -317,6 +326,7 @@ fn new_cluster(
             succeeds.push(*further);
         }
     }
+
     let practice = || Share::whole(&Zeroizing::new(draw(entropy)));
     let authority = Authority::new(cluster, request.root_key.clone().unwrap_or_else(practice));
     let sharing = state.ca_custody()?.map_or(1, |held| held.next_number());
@@ -354,6 +364,7 @@ fn require_vacant(disk: &dyn Disk, dir: &Path) -> Result<bool, RestoreError> {
 fn begin(disk: &dyn Disk, dir: &Path, began: bool) -> Result<(), RestoreError> {
     let at = |path: PathBuf| move |source| RestoreError::File { path, source };
     disk.make_dir(dir).map_err(at(dir.into()))?;
+
     if began {
         for name in REMAINS {
             let path = dir.join(name);
@@ -362,6 +373,7 @@ fn begin(disk: &dyn Disk, dir: &Path, began: bool) -> Result<(), RestoreError> {
             removed.map_err(at(path))?;
         }
     }
+
     let marker = dir.join(RESTORING_FILE);
     disk.replace(&marker, b"a restore is under way, or was interrupted: run it again\n")
         .map_err(at(marker))
@@ -383,6 +395,7 @@ fn import(
 ) -> Result<Arc<Tables>, RestoreError> {
     let mut import = Import::begin(engine, &dir.join(STATE))?;
     let mut packs = backup::Import::begin(dir);
+
     // Once more with its sums: it may be another file by now.
     read(request, &mut |table, key, value| match backup::tree_of(table) {
         Some(tree) => packs
@@ -390,6 +403,7 @@ fn import(
             .map_err(|source| StoreError::Directory { path: dir.into(), source }),
         None => import.row(table, key, value),
     })?;
+
     let state = import.finish()?;
     packs.finish(|tree| state.usable(tree))?;
     Ok(state)
@@ -403,12 +417,14 @@ fn read(
     let mut file = &request.file;
     let wrong = |source| RestoreError::Archive { path: path.into(), source };
     let failed = |source| RestoreError::File { path: path.into(), source };
+
     let unreadable = |error: StoreError| match error {
         StoreError::Corrupt { .. } => {
             RestoreError::Unreadable { path: path.into(), cause: error.to_string() }
         }
         other => RestoreError::Store(other),
     };
+
     file.rewind().map_err(failed)?;
     let mut reader = Reader::new();
     let mut piece = vec![0; READ_BYTES];
@@ -417,6 +433,7 @@ fn read(
         if len == 0 {
             return reader.finish().map_err(wrong);
         }
+
         for part in reader.push(&piece[..len]).map_err(wrong)? {
             let Part::Rows { table, rows } = part else { continue };
             rows.iter().try_for_each(|(key, value)| row(&table, key, value)).map_err(unreadable)?;

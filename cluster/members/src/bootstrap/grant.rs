@@ -60,6 +60,7 @@ pub async fn create_token(
             format!("a token cannot live for {} ms: use 1 to {TOKEN_TTL_MS_MAX}", request.ttl_ms);
         return Err(ApiError::new(ApiErrorCode::Invalid, message));
     }
+
     let master_list = master_list(replica)?;
     let state_secret = state_secret(replica, credentials)?;
     let secret = token::secret(&state_secret, name);
@@ -71,6 +72,7 @@ pub async fn create_token(
     let write = ProposeRequest::control(Command::Master(command)).with_id(name).on_behalf_of(actor);
     let committed = replica.propose(write).await?;
     let Reply::Token { expires } = committed.applied? else { return Err(unexpected()) };
+
     // A retry after the state secret was changed: what the first one made has ended, and its secret
     // is another one.
     if replica.tables().token_ends(&token::secret_hash(&secret))?.is_none() {
@@ -78,6 +80,7 @@ pub async fn create_token(
                        because the state secret was changed: draw a new one";
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
+
     let addresses = master_list.masters.iter().map(|master| master.endpoints.api.clone()).collect();
     let token = token::write(&JoinToken {
         addresses,
@@ -125,6 +128,7 @@ pub fn examine_rejoin<'a>(
     check(&request.joiner)?;
     let joiner = request.verify(gone).map_err(|error| forged(&request.joiner, &error))?;
     require_level(replica, joiner)?;
+
     // Apply decides all the same; what it refuses stands in the log.
     let again = |joined: &JoinedMaster| {
         joined.replaces == Some(gone) && joined.public_key == joiner.public_key && !joined.serves()
@@ -137,6 +141,7 @@ pub fn examine_rejoin<'a>(
         );
         return Err(ApiError::new(ApiErrorCode::Denied, message));
     }
+
     Ok(Applicant { joiner, right: Right::Was(gone) })
 }
 
@@ -163,6 +168,7 @@ pub async fn issue(
         Right::Token(secret_hash) => (MasterCommand::Join { secret_hash, name, public_key }, None),
         Right::Was(gone) => (MasterCommand::Rejoin { gone, name, public_key }, Some(gone)),
     };
+
     // This master vouches for it, so that its coming stands in the audit log.
     let actor = Actor { name: joiner.name.clone(), role: Role::Admin, token: None };
     let write =
@@ -173,6 +179,7 @@ pub async fn issue(
     if let Some(gone) = gone {
         tracing::warn!(%gone, %master, name = joiner.name, "a master that lost its data comes back under a fresh id");
     }
+
     Ok(granted)
 }
 
@@ -201,6 +208,7 @@ async fn admit(
         public_key: newcomer.public_key,
         role: saltern_wire::master::Role::Voter,
     };
+
     let (master_list, revision) = enter(replica, record, gone, joined).await?;
     let signature = replica.sign(&Signable::Tls(master)).await?;
     let public_key = &newcomer.public_key;
@@ -232,6 +240,7 @@ async fn admit(
         master_list,
         level: replica.tables().level(),
     };
+
     Ok((grant, revision))
 }
 
@@ -243,6 +252,7 @@ fn require_level(replica: &dyn Replica, joiner: &Joiner) -> Result<(), ApiError>
     if level >= needs {
         return Ok(());
     }
+
     let message = format!(
         "{} cannot join: its version of Saltern knows feature level {level}, \
          this cluster stands at {needs}; install the version of the other masters there and join \
@@ -269,14 +279,17 @@ async fn require_token(
         let ends = state.token_ends(secret_hash)?;
         Ok(ends.is_some_and(|ends| ends > state.time()) || state.masters()?.iter().any(known))
     };
+
     if good()? {
         return Ok(());
     }
+
     // Made a moment ago through another master, perhaps.
     replica.confirm(CONFIRM_TIMEOUT).await?;
     if good()? {
         return Ok(());
     }
+
     let message = "the join token is unknown, used up or over: make a new one with `saltern \
                    cluster join-token`";
     Err(ApiError::new(ApiErrorCode::Denied, message))
@@ -293,6 +306,7 @@ async fn enter(
     for _ in 0..MASTER_LIST_ATTEMPTS {
         // Another one that was decided on goes first.
         settle(replica).await?;
+
         let (in_place, mut next) = signed_master_list(replica)?;
         if let Some(held) = next.masters.iter_mut().find(|held| held.id == record.id) {
             if held.state != MasterState::Joining || held.public_key != record.public_key {
@@ -302,9 +316,11 @@ async fn enter(
                 );
                 return Err(ApiError::new(ApiErrorCode::Conflict, message));
             }
+
             if held.endpoints == record.endpoints {
                 return Ok((in_place, joined.max(replica.revision())));
             }
+
             // It asks again after a change of its configuration; what operators want of it stays as
             // it is.
             *held = MasterRecord {
@@ -323,15 +339,18 @@ async fn enter(
                 };
                 (record.weight, record.role) = (gone.weight, gone.role);
             }
+
             next.masters.push(record.clone());
             next.masters.sort_by_key(|master| master.id);
         }
+
         if next.masters.len() > MASTERS_MAX {
             let message = format!(
                 "the cluster has {MASTERS_MAX} masters, which is all it may have: remove one first"
             );
             return Err(ApiError::new(ApiErrorCode::Conflict, message));
         }
+
         next.version += 1;
         match place(replica, None, &next, None).await {
             // The next round finds it, in place and signed.
@@ -341,6 +360,7 @@ async fn enter(
             Err(error) => return Err(error.into()),
         }
     }
+
     Err(ApiError::new(
         ApiErrorCode::Busy,
         "the master list keeps changing: try again with the same token",
@@ -353,6 +373,7 @@ pub fn check(joiner: &Joiner) -> Result<(), ApiError> {
     for name in [&joiner.name, &joiner.region, &joiner.zone] {
         Name::parse(name).map_err(invalid)?;
     }
+
     let Endpoints { fanout, session, mesh, api } = &joiner.endpoints;
     for address in [fanout, session, mesh, api] {
         Host::parse(address.host()).map_err(invalid)?;
@@ -364,11 +385,13 @@ pub fn check(joiner: &Joiner) -> Result<(), ApiError> {
             )));
         }
     }
+
     if let Some(host) = joiner.endpoints.reserved_host() {
         return Err(invalid(format!(
             "{host} ends in .saltern, which masters call each other by: `advertise` another name"
         )));
     }
+
     Ok(())
 }
 

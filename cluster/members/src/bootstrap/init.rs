@@ -74,6 +74,7 @@ pub fn init(
     let authority = Authority::new(cluster, root_key.key);
     let state_secret: Zeroizing<[u8; 32]> = Zeroizing::new(draw(entropy));
     let identity = Identity::from_seed(*Zeroizing::new(draw(entropy)));
+
     let public_key = identity.public_key();
     let endpoints = config.endpoints();
     let certificate = authority.certify(FIRST_MASTER, &config.id, public_key, GENERATION_FIRST);
@@ -89,6 +90,7 @@ pub fn init(
         public_key,
         role: saltern_wire::master::Role::Voter,
     };
+
     let master_list = authority.sign_master_list(&MasterList {
         cluster,
         generation: GENERATION_FIRST,
@@ -97,9 +99,11 @@ pub fn init(
         succeeds: Vec::new(),
         retired: Vec::new(),
     });
+
     let ca_certificate_pem = authority.certificate_pem()?;
     let tls_certificate_pem =
         authority.tls_certificate_pem(FIRST_MASTER, &public_key, &endpoints)?;
+
     let bootstrap = MasterCommand::Bootstrap {
         cluster,
         ca: authority.public_key(),
@@ -109,6 +113,7 @@ pub fn init(
         settings: Box::new(config.seeds.clone()),
         level: saltern_wire::level::LEVEL,
     };
+
     let proposal = Proposal {
         request: Some(RequestId::from_bytes(draw(entropy))),
         by: FIRST_MASTER,
@@ -116,6 +121,7 @@ pub fn init(
         command: Command::Master(bootstrap),
         actor: None,
     };
+
     let credentials = Credentials {
         cluster,
         master: FIRST_MASTER,
@@ -135,6 +141,7 @@ pub fn init(
         state_secret,
         master_list,
     };
+
     super::prepare(disk, entropy, config, &credentials, Some(&proposal))?;
     Ok(Bootstrapped {
         cluster,

@@ -116,6 +116,7 @@ pub async fn join(
     let identity = Identity::from_seed(*Zeroizing::new(draw(entropy)));
     let request =
         JoinRequest::new(token.secret.clone(), joiner(config, &identity, LEVEL), &identity);
+
     // One name for the write at every master: an answer that was lost is found again, not given
     // twice.
     let name = RequestId::from_bytes(draw(entropy));
@@ -132,10 +133,12 @@ pub async fn join(
                 return Err(JoinError::Refused { address: address.clone(), failure });
             }
         };
+
         let unusable = |cause: String| JoinError::Grant { address: address.clone(), cause };
         let credentials =
             accept(config, identity, grant, token.ca_fingerprint).map_err(unusable)?;
         prepare(disk, entropy, config, &credentials, None)?;
+
         return Ok(Joined {
             cluster: credentials.cluster,
             master: credentials.master,
@@ -145,6 +148,7 @@ pub async fn join(
             api_token_file: config.api_token_file.clone(),
         });
     }
+
     Err(JoinError::Unreached(unreached))
 }
 
@@ -173,12 +177,15 @@ pub fn accept(
             grant.ca.fingerprint()
         ));
     }
+
     if grant.level > LEVEL {
         return Err(Newer::level("that cluster", grant.level).to_string());
     }
+
     let mut state_secret = Zeroizing::new([0; 32]);
     hex::decode_to_slice(&grant.state_secret, state_secret.as_mut_slice())
         .map_err(|_| "the state secret is not 64 hexadecimal digits".to_owned())?;
+
     let pem = |what: &str, text: &str| {
         certificate_from_pem(what, text).map_err(|error| error.to_string())
     };
@@ -201,12 +208,14 @@ pub fn accept(
         state_secret,
         master_list: grant.master_list,
     };
+
     credentials.check().map_err(|(_, cause)| cause)?;
     let master_list =
         credentials.master_list.verify(&credentials.ca).map_err(|error| error.to_string())?;
     if master_list.master(credentials.master).is_none() {
         return Err("its master list does not name this machine".into());
     }
+
     Ok(credentials)
 }
 
@@ -251,6 +260,7 @@ async fn ask(
     let Ok(ApiErrorBody { error: failure }) = serde_json::from_slice(&body) else {
         return Err(elsewhere(&format!("it answered with HTTP status {status}")));
     };
+
     match failure.code {
         ApiErrorCode::NoQuorum
         | ApiErrorCode::Unknown

@@ -106,6 +106,7 @@ pub fn pending(disk: &dyn Disk, dir: &Path) -> Result<Option<Proposal>, Bootstra
     else {
         return Ok(None);
     };
+
     let malformed = |error: saltern_wire::CodecError| CredentialsError::Malformed {
         path,
         cause: error.to_string(),
@@ -140,12 +141,14 @@ pub fn require_vacant(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError>
     if disk.list(dir).map_err(unusable)?.iter().any(|name| name == MASTER_FILE) {
         return occupied(MASTER_FILE.into());
     }
+
     let entries = match std::fs::read_dir(dir) {
         Ok(entries) => entries,
         // No directory yet, or one that only this `disk` knows, which has been listed above.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Err(source) => return Err(unusable(source)),
     };
+
     for entry in entries {
         let name = entry.map_err(unusable)?.file_name().to_string_lossy().into_owned();
         let remains = credentials::FILES.contains(&name.as_str())
@@ -158,6 +161,7 @@ pub fn require_vacant(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError>
             return occupied(name);
         }
     }
+
     Ok(())
 }
 
@@ -173,10 +177,12 @@ pub(crate) fn prepare(
     let dir = config.data_dir.as_path();
     let api_token_file = config.api_token_file.as_path();
     let existed = dir.exists();
+
     let mut written: Vec<PathBuf> = Vec::new();
     let outcome = (|| {
         let unusable = |source| BootstrapError::Directory { dir: dir.into(), source };
         disk.make_dir(dir).map_err(unusable)?;
+
         // An operator's own token, placed beforehand, is kept.
         if api_token(disk, api_token_file).map_err(unusable)?.is_none() {
             written.push(api_token_file.into());
@@ -201,16 +207,19 @@ pub(crate) fn prepare(
 
         Ok(credentials.store(disk, dir)?)
     })();
+
     if outcome.is_err() {
         for path in written {
             // The first error is the one to report.
             let _ = disk.remove(&path);
         }
+
         if !existed {
             // Fails, as it should, if another process put something there meanwhile.
             let _ = std::fs::remove_dir(dir);
         }
     }
+
     outcome
 }
 

@@ -183,6 +183,7 @@ pub async fn rejoin(
     let aside = dir.join(format!("quarantined-{}", file_name_of(quarantine.since)));
     let next = aside.join(NEXT_DIR);
     disk.make_dir(&next).map_err(at(&next))?;
+
     let (fresh, granted_by) = match Credentials::load(disk, &next) {
         Ok(fresh) => (fresh, None),
         Err(CredentialsError::Absent { .. }) => {
@@ -191,6 +192,7 @@ pub async fn rejoin(
         }
         Err(error) => return Err(error.into()),
     };
+
     settle(dir, &aside, &fresh, disk)?;
     Ok(Rejoined {
         master: fresh.master,
@@ -218,6 +220,7 @@ fn doubt(
         None if force => "an operator's wish (--force)".into(),
         None => return Err(RejoinError::NotQuarantined { dir: dir.into() }),
     };
+
     let credentials = Credentials::load(disk, dir)?;
     let since = LogicalTime::from_unix_micros(clock.wall_unix_micros());
     let quarantine =
@@ -251,6 +254,7 @@ async fn obtain(
     if peers.is_empty() {
         return Err(RejoinError::Alone { name: old.name, dir: dir.clone() });
     }
+
     let identity = match credentials::kept_identity(disk, next, FRESH_KEY_FILE)? {
         Some(identity) => identity,
         None => {
@@ -260,6 +264,7 @@ async fn obtain(
             identity
         }
     };
+
     let request = RejoinRequest::new(
         old.master,
         joiner(config, &identity, saltern_wire::level::LEVEL),
@@ -277,6 +282,7 @@ async fn obtain(
     if fresh.cluster != old.cluster || master_list.master(fresh.master).is_some() {
         return Err(unusable(format!("master {} of cluster {}", fresh.master, fresh.cluster)));
     }
+
     fresh.store(disk, next)?;
     Ok((fresh, by))
 }
@@ -293,6 +299,7 @@ async fn ask_all(
         let asked = mesh.ask(peer.id, Channel::Work, &request, ANSWER_TIMEOUT).await;
         (format!("{} ({})", peer.name, peer.endpoints.mesh), asked)
     };
+
     let mut answers: FuturesUnordered<_> = peers.iter().map(|peer| ask(peer)).collect();
     let mut unreached = Vec::new();
     let mut refused = None;
@@ -303,6 +310,7 @@ async fn ask_all(
                 let later = |failure: &ApiError| {
                     failure.code.exit_code() == ApiErrorCode::NoQuorum.exit_code()
                 };
+
                 // A master that decides speaks for the cluster; one without a quorum only for
                 // itself.
                 if refused.as_ref().is_none_or(|(_, held)| later(held)) {
@@ -316,6 +324,7 @@ async fn ask_all(
             Err(error) => unreached.push(format!("{master}: {error}")),
         }
     }
+
     match refused {
         Some((master, failure)) => Err(RejoinError::Refused { master, failure }),
         None => Err(RejoinError::Unreached(unreached)),
@@ -332,6 +341,7 @@ fn settle(
     for name in DOUBTED {
         shift(&dir.join(name), &aside.join(name))?;
     }
+
     // Who it was, for an operator who looks into the old data. The old key is not kept: no master
     // listens to it any more.
     let held = dir.join(MASTER_FILE);
@@ -341,9 +351,11 @@ fn settle(
     {
         disk.replace(&copy, &public).map_err(at(&copy))?;
     }
+
     fresh.store(disk, dir)?;
     shift(&dir.join(QUARANTINE_FILE), &aside.join(QUARANTINE_FILE))?;
     let next = aside.join(NEXT_DIR);
+
     // What is left of it after a crash holds nothing that the directory does not hold.
     std::fs::remove_dir_all(&next).map_err(at(&next))
 }
@@ -355,6 +367,7 @@ fn shift(from: &Path, to: &Path) -> Result<(), RejoinError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(at(from)(error)),
     }
+
     for path in [to, from] {
         let parent = path.parent().unwrap_or(path);
         std::fs::File::open(parent).and_then(|dir| dir.sync_all()).map_err(at(parent))?;

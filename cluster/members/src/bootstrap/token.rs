@@ -68,15 +68,18 @@ pub fn read(text: &str) -> Result<JoinToken, TokenError> {
     if text.len() > TOKEN_CHARS_MAX {
         return Err(TokenError::Long { chars: text.chars().count() });
     }
+
     let allowed = |letter: &char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_');
     if let Some(letter) = text.chars().find(|letter| !allowed(letter)) {
         return Err(TokenError::Character(letter));
     }
+
     let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| TokenError::Damaged)?;
     let (body, check) = bytes.split_last_chunk::<CHECK_BYTES>().ok_or(TokenError::Damaged)?;
     if blake3::hash(body).as_bytes()[..CHECK_BYTES] != *check {
         return Err(TokenError::Damaged);
     }
+
     saltern_wire::decode(body).map_err(TokenError::Foreign)
 }
 

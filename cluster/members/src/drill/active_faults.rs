@@ -146,18 +146,21 @@ impl ActiveFaults {
     ) -> Result<(), LeaseError> {
         self.handle_time(now);
         between("the lease in milliseconds", lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
+
         between(
             "the length of the drill's id in bytes",
             drill.len() as u64,
             1,
             NAME_BYTES_MAX as u64,
         )?;
+
         between(
             "the length of the drill's title in bytes",
             title.len() as u64,
             0,
             TITLE_BYTES_MAX as u64,
         )?;
+
         if let Some(lease) = self.lease.as_ref().filter(|lease| lease.drill != drill) {
             return Err(LeaseError::Taken {
                 drill: lease.drill.clone(),
@@ -165,6 +168,7 @@ impl ActiveFaults {
                 left_s: lease.until.saturating_sub(now).as_secs() + 1,
             });
         }
+
         let until = now + Duration::from_millis(lease_ms);
         self.lease = Some(Lease { drill: drill.into(), title: title.into(), until });
         Ok(())
@@ -202,6 +206,7 @@ impl ActiveFaults {
     ) -> Result<(), LeaseError> {
         self.require(drill, now)?;
         between("the time that a fault lasts, in milliseconds,", duration_ms, 1, FAULT_MS_MAX)?;
+
         match &fault {
             Fault::Crash { down_ms: ms } | Fault::Freeze { duration_ms: ms } => {
                 between("the time without the master, in milliseconds,", *ms, 1, DOWN_MS_MAX)?;
@@ -211,9 +216,11 @@ impl ActiveFaults {
             }
             Fault::Restart {} | Fault::Cut { .. } | Fault::Disk { .. } | Fault::Clock { .. } => {}
         }
+
         if self.suffered.len() >= FAULTS_MAX {
             return Err(LeaseError::Full);
         }
+
         if !fault.silences() {
             self.suffered.push(Suffered {
                 fault,
@@ -221,6 +228,7 @@ impl ActiveFaults {
                 until: now + Duration::from_millis(duration_ms),
             });
         }
+
         Ok(())
     }
 
@@ -271,6 +279,7 @@ impl ActiveFaults {
         if self.lease.is_none() {
             self.suffered.clear();
         }
+
         self.suffered.retain(|suffered| suffered.until > now);
         let ended = self.suffered.len() < before;
         self.reverted_alone += u64::from(ended);
@@ -329,6 +338,7 @@ impl ActiveFaults {
                         DiskLevel::Full => 3,
                         DiskLevel::Exhausted => 1,
                     };
+
                     all.room_sixteenths =
                         Some(all.room_sixteenths.unwrap_or(u64::MAX).min(sixteenths));
                 }
@@ -339,6 +349,7 @@ impl ActiveFaults {
                 Fault::Crash { .. } | Fault::Freeze { .. } | Fault::Restart {} => {}
             }
         }
+
         all
     }
 }
@@ -389,9 +400,11 @@ mod tests {
             active_faults.strike("d2", cut(Direction::In), vec![], 1, S(4)),
             Err(LeaseError::NoLease("d2".into()))
         );
+
         active_faults.begin("d1", "a cut", 10_000, S(4)).expect("the same one renews");
         active_faults.end("d2", S(5));
         assert_eq!(active_faults.suffered().len(), 1, "a stranger ends nothing");
+
         active_faults.end("d1", S(5));
         assert_eq!(
             (active_faults.suffering(), active_faults.reverted_alone()),
@@ -451,18 +464,21 @@ mod tests {
             .renew("d1", "a cut", 10_000, owing(2, &["m2", "m3"]), S(4))
             .expect("the same one renews");
         assert!(active_faults.handle_time(S(40)), "this master slept");
+
         active_faults.renew("d1", "a cut", 10_000, owing(1, &[]), S(41)).expect("an old word");
         assert_eq!(active_faults.owes(), owing(2, &["m2", "m3"]).undos, "the newest one counts");
         active_faults
             .renew("d1", "a cut", 10_000, owing(3, &["m3"]), S(42))
             .expect("one is undone");
         assert!(active_faults.take_due(S(50)).is_empty());
+
         active_faults.end("d1", S(51));
         assert_eq!(
             active_faults.take_due(S(51)),
             vec![("d1".to_owned(), owing(3, &["m3"]).undos)],
             "what it could not undo"
         );
+
         active_faults.begin("d2", "another", 10_000, S(52)).expect("free");
         active_faults.renew("d2", "another", 10_000, owing(1, &[]), S(53)).expect("its own");
         active_faults.end("d2", S(54));
@@ -476,6 +492,7 @@ mod tests {
             active_faults.begin("d1", "a cut", 10_000, S(second)).expect("renewed");
             assert_eq!(active_faults.suffered().len(), 1, "{second}");
         }
+
         active_faults.begin("d1", "a cut", 10_000, S(61)).expect("renewed");
         assert_eq!((active_faults.suffered().len(), active_faults.reverted_alone()), (0, 1));
         active_faults.revert("d1", S(62)).expect("harmless to repeat");
@@ -500,6 +517,7 @@ mod tests {
         );
         assert_eq!(all.links[&MasterId(3)].delay, Duration::from_millis(80));
         assert_eq!((all.room_sixteenths, all.clock_offset_us), (Some(3), -3_600_000_000));
+
         active_faults.revert("d1", S(3)).expect("all of it");
         assert_eq!(active_faults.suffering(), Suffering::default());
         active_faults
@@ -519,6 +537,7 @@ mod tests {
             .expect_err("too long")
             .to_string();
         assert!(long.contains("60001") && long.contains("1000 to 60000"), "{long}");
+
         active_faults.begin("d1", "t", 10_000, S(0)).expect("fits");
         let long = active_faults
             .strike("d1", Fault::Crash { down_ms: DOWN_MS_MAX + 1 }, vec![], 1, S(0))
@@ -527,6 +546,7 @@ mod tests {
         for _ in 0..FAULTS_MAX {
             active_faults.strike("d1", cut(Direction::In), vec![], 1_000, S(0)).expect("fits");
         }
+
         assert_eq!(
             active_faults.strike("d1", cut(Direction::In), vec![], 1_000, S(0)),
             Err(LeaseError::Full)

@@ -69,8 +69,10 @@ pub async fn serve_out() {
     else {
         return;
     };
+
     let mut left = Duration::from_millis(down_ms.min(saltern_wire::api::drill::DOWN_MS_MAX));
     eprintln!("saltern-master: a drill has this master down for {} ms", left.as_millis());
+
     while left > Duration::ZERO {
         // Outside systemd this does nothing.
         let _ = sd_notify::notify(&[
@@ -79,6 +81,7 @@ pub async fn serve_out() {
                 "down: a drill crashed this master, it comes back by itself",
             ),
         ]);
+
         let pause = left.min(SIGN_OF_LIFE_EVERY);
         tokio::time::sleep(pause).await;
         left = left.saturating_sub(pause);
@@ -102,6 +105,7 @@ pub async fn freeze(lasts: Duration) -> io::Result<()> {
     let Some(mut stdout) = child.stdout.take() else {
         return Err(io::Error::other("the child has no stdout"));
     };
+
     let read = tokio::time::timeout(CHILD_READY_WITHIN, stdout.read_exact(&mut ready)).await;
     match read {
         Ok(Ok(_)) => {}
@@ -112,7 +116,9 @@ pub async fn freeze(lasts: Duration) -> io::Result<()> {
             return Err(io::Error::other("the child that is to end the freeze is not ready"));
         }
     }
+
     let patience = sd_notify::watchdog_enabled();
+
     // As if it began to count when the process goes on.
     be_patient(patience.map(|patience| patience + lasts));
     let frozen = kill_process(own, Signal::STOP);
@@ -137,10 +143,12 @@ pub async fn thaw(parent: i32, after: Duration) -> io::Result<()> {
     let Some(parent) = Pid::from_raw(parent) else {
         return Err(io::Error::other("0 is no process"));
     };
+
     let mut stdout = io::stdout();
     stdout.write_all(b".")?;
     stdout.flush()?;
     tokio::time::sleep(after).await;
+
     for _ in 0..THAW_TIMES {
         // Its number may be another process's by now.
         if getppid() != Some(parent) {
@@ -149,5 +157,6 @@ pub async fn thaw(parent: i32, after: Duration) -> io::Result<()> {
         kill_process(parent, Signal::CONT)?;
         tokio::time::sleep(THAW_PAUSE).await;
     }
+
     Ok(())
 }

@@ -119,6 +119,7 @@ impl LinkReceiver for Receiver {
         if self.held.is_none() {
             self.held = Some(self.inner.recv().await?);
         }
+
         self.drill.pass(|suffering| suffering.cuts_minions).await;
         match self.held.take() {
             Some(message) => Ok(message),
@@ -169,12 +170,15 @@ impl Fanout for GuardedFanout {
                     self.inner.revoke(capability);
                 }
             }
+
             held.frames.push_back(frame);
             return;
         }
+
         for earlier in held.frames.drain(..) {
             self.inner.publish(earlier);
         }
+
         self.inner.publish(frame);
     }
 

@@ -121,6 +121,7 @@ impl Drill {
                 () = period::next(&*self.0.clock, pause) => {}
                 () = stop.cancelled() => return,
             }
+
             let ended = self.with(|active_faults, now| active_faults.handle_time(now));
             if ended {
                 tracing::warn!(
@@ -150,6 +151,7 @@ impl Drill {
     pub fn with<T>(&self, work: impl FnOnce(&mut ActiveFaults, Duration) -> T) -> T {
         let mut active_faults = self.0.active_faults.lock();
         let result = work(&mut active_faults, self.0.clock.monotonic());
+
         let suffering = active_faults.suffering();
         if **self.0.shown.borrow() != suffering {
             self.0
@@ -181,6 +183,7 @@ impl Drill {
         if !self.is_busy() {
             return Duration::ZERO;
         }
+
         self.0
             .shown
             .borrow()

@@ -52,6 +52,7 @@ pub async fn follow(drill: Drill, cleanup: Cleanup, stop: CancellationToken) {
             () = cleanup.consensus.next_period(LOOK_EVERY) => {}
             () = stop.cancelled() => return,
         }
+
         for (drill, undos) in drill.with(super::active_faults::ActiveFaults::take_due) {
             tracing::warn!(
                 drill,
@@ -64,6 +65,7 @@ pub async fn follow(drill: Drill, cleanup: Cleanup, stop: CancellationToken) {
                 attempts: 0,
             }));
         }
+
         let Some(mut next) = left.pop_front() else { continue };
         let Some(undone) = stop.run_until_cancelled(cleanup.undo(&next)).await else { return };
         match undone {
@@ -88,6 +90,7 @@ impl Cleanup {
                 let presence = &self.presence;
                 let admin =
                     MemberAdmin { consensus, files: &self.files, presence, actor: Some(actor) };
+
                 let change = MemberChange::Undrain;
                 let request = MemberRequest {
                     change,
@@ -95,6 +98,7 @@ impl Cleanup {
                     master_list: None,
                     dry_run: false,
                 };
+
                 admin
                     .change(&request, left.name())
                     .await
@@ -110,6 +114,7 @@ impl Cleanup {
                 }) {
                     return Ok(());
                 }
+
                 let keys = vec![(minion.clone(), *fingerprint)];
                 let by = actor.name.clone();
                 let command = Command::Key(KeyCommand::Accept { keys, by });

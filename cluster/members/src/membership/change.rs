@@ -69,6 +69,7 @@ impl MemberAdmin<'_> {
         if let Some(cause) = &plan.view.refused {
             return Err(ApiError::new(ApiErrorCode::Conflict, cause.clone()));
         }
+
         let Some(next) = &plan.next else { return self.follow(plan).await };
         if let Some((generation, version)) =
             request.master_list.filter(|planned| *planned != plan.view.master_list)
@@ -82,6 +83,7 @@ impl MemberAdmin<'_> {
             );
             return Err(ApiError::new(ApiErrorCode::Conflict, message));
         }
+
         self.put(next, name).await?;
         self.follow(plan).await
     }
@@ -105,6 +107,7 @@ impl MemberAdmin<'_> {
             let to = to.map_or_else(|| "a voter that keeps up".into(), name);
             return Ok(TransferAnswer { from: name(from), to, changed: false, took_ms: 0 });
         }
+
         let successor = if from == self.consensus.id() {
             hand_over_here(self.consensus, to).await.map_err(|cause| no_leader(&cause))?
         } else {
@@ -126,11 +129,13 @@ impl MemberAdmin<'_> {
                 Err(error) => return Err(no_leader(&error.to_string())),
             }
         };
+
         let led = async {
             while self.consensus.quorum().leader.is_none_or(|leader| leader == from) {
                 self.consensus.group().changed(LOOK_EVERY).await;
             }
         };
+
         if tokio::time::timeout(LEAD_WITHIN, led).await.is_err() {
             let message = format!(
                 "{} was asked to lead and does not yet: look at `saltern cluster status`",
@@ -138,6 +143,7 @@ impl MemberAdmin<'_> {
             );
             return Err(ApiError::new(ApiErrorCode::Unknown, message));
         }
+
         let leader = self.consensus.quorum().leader.unwrap_or(successor);
         let took = self.consensus.clock().monotonic().saturating_sub(began);
         let took_ms = cast::millis(took);
@@ -154,6 +160,7 @@ impl MemberAdmin<'_> {
                 format!("{} cannot lead: {cause}", record.name),
             ))
         };
+
         if !self.consensus.group().leader_state().voters.contains(&record.id) {
             return refuse("it does not vote. Promote it first, or choose another one");
         }
@@ -163,6 +170,7 @@ impl MemberAdmin<'_> {
         if record.state == saltern_wire::master::MasterState::Draining {
             return refuse("it is draining. Undrain it first, or choose another one");
         }
+
         Ok(record.id)
     }
 
@@ -175,6 +183,7 @@ impl MemberAdmin<'_> {
         let mut situation = self.situation(master_list);
         situation.lack_files =
             situation.reachable.iter().copied().filter(|id| survey.lags(*id)).collect();
+
         let planned = situation.plan(request.change, &request.master);
         let mut plan =
             planned.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
@@ -192,28 +201,33 @@ impl MemberAdmin<'_> {
             );
             plan.view.warnings.extend((!names.is_empty()).then_some(known));
         }
+
         Ok(plan)
     }
 
     fn situation<'a>(&self, master_list: &'a MasterList) -> Situation<'a> {
         let status = self.consensus.status();
         let group = self.consensus.group().leader_state();
+
         let newest = status
             .members
             .iter()
             .filter_map(|member| member.last_log)
             .chain([status.last_log])
             .max();
+
         let lag = |member: &saltern_consensus::handle::RaftMember| {
             Some((
                 member.id,
                 newest.zip(member.last_log).map(|(newest, last)| newest.saturating_sub(last))?,
             ))
         };
+
         let minions = master_list
             .masters
             .iter()
             .filter_map(|master| Some((master.id, self.presence.sessions_of(master.id)?)));
+
         Situation {
             master_list,
             voters: group.voters,
@@ -277,6 +291,7 @@ impl MemberAdmin<'_> {
         let view = &plan.view;
         let group = self.consensus.group().leader_state();
         let id = view.master;
+
         let name = &view.name;
         let votes = group.voters.contains(&id);
         let role = master_list.master(id).map(|record| record.role);
@@ -330,6 +345,7 @@ pub async fn hand_over_here(
     if !consensus.group().leader_state().is_self {
         return Err("this master does not lead (any more): try again".into());
     }
+
     let none_fits = "no other voter keeps up, answers and stays: look at `saltern cluster status`";
     let successor = to.or_else(|| super::drain::choose_successor(consensus)).ok_or(none_fits)?;
     tracing::info!(%successor, "handing leadership over, as an operator asked");
@@ -350,6 +366,7 @@ fn protect_last_copies(plan: &mut Plan, survey: &Survey) {
     if lost == 0 || plan.next.is_none() || survey.status(view.master).is_some() {
         return;
     }
+
     let name = &view.name;
     if environments.is_empty() {
         view.warnings.push(format!(
@@ -358,12 +375,14 @@ fn protect_last_copies(plan: &mut Plan, survey: &Survey) {
         ));
         return;
     }
+
     view.refused = Some(format!(
         "{name} may have the last copy of the current revision of {}. \
          Bring it back first, push those files again, or give them up with `saltern files \
          remove`",
         environments.join(", ")
     ));
+
     view.steps.clear();
     plan.next = None;
 }

@@ -105,10 +105,12 @@ impl Asking {
         if due == 0 {
             return 0;
         }
+
         let all = sessions.roster().list();
         let began = self.began;
         let to_move = |since: LogicalTime| since <= began || time.since(since) >= CAME_BACK;
         self.asked.retain(|_, at| now.saturating_sub(*at) < ASK_AGAIN);
+
         let mut count = 0;
         for session in
             all.iter().filter(|session| !session.send_queue.is_ended() && to_move(session.since))
@@ -119,6 +121,7 @@ impl Asking {
             if self.asked.contains_key(&session.id) {
                 continue;
             }
+
             if session.seat.is_some() {
                 self.asked.insert(session.id, now);
                 let wish = ToMinion::Move {
@@ -132,8 +135,10 @@ impl Asking {
                     ToMinion::Bye { reason: self.reason.into(), retry_after_ms: STAY_AWAY_MS };
                 session.send_queue.end(vec![bye]);
             }
+
             count += 1;
         }
+
         count
     }
 }
@@ -146,19 +151,23 @@ pub async fn follow(consensus: Consensus, sessions: Sessions, stop: Cancellation
             () = stop.cancelled() => return,
             () = consensus.next_period(if drain.is_some() { LOOK_EVERY } else { period::IDLE }) => {}
         }
+
         if !consensus.is_draining() {
             if drain.take().is_some() {
                 tracing::info!("this master takes minions again");
             }
             continue;
         }
+
         if consensus.reachable().len() < 2 {
             continue;
         }
+
         let now = consensus.clock().monotonic();
         let drain = drain.get_or_insert_with(|| {
             let all = sessions.roster().list().len();
             tracing::info!(minions = all, "this master is draining: its minions are asked to move");
+
             Drain {
                 since: now,
                 all,
@@ -166,6 +175,7 @@ pub async fn follow(consensus: Consensus, sessions: Sessions, stop: Cancellation
                 asking: Asking::new(consensus.now(), "this master is draining"),
             }
         });
+
         let spread =
             spread(drain.all, Duration::from_millis(consensus.tables().settings().drain_spread_ms));
         let due =
@@ -189,6 +199,7 @@ pub async fn leave(consensus: &Consensus, sessions: &Sessions) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
+
     if tokio::time::timeout(FINISH_WITHIN, finished).await.is_err() {
         tracing::warn!(
             under_way = consensus.under_way(),
@@ -202,12 +213,14 @@ async fn hand_over(consensus: &Consensus) {
     if !group.is_self || group.voters.len() < 2 {
         return;
     }
+
     match choose_successor(consensus) {
         Some(successor) => {
             tracing::info!(%successor, "handing leadership over before ending");
             if let Err(error) = consensus.group().transfer(successor).await {
                 return tracing::warn!(%error, "leadership was not handed over");
             }
+
             let handed = async {
                 while consensus.group().leader_state().is_self {
                     consensus.group().changed(LOOK_EVERY).await;
@@ -244,8 +257,10 @@ async fn move_all(consensus: &Consensus, sessions: &Sessions) {
     if consensus.reachable().len() < 2 {
         return;
     }
+
     let all = sessions.roster().list().len();
     let mut asking = Asking::new(consensus.now(), "this master ends");
+
     let spread = Duration::from_millis(cast::saturating::<u64>(all)).min(LEAVE_SPREAD_MAX);
     let since = consensus.clock().monotonic();
     let mut asked = 0;
@@ -258,12 +273,14 @@ async fn move_all(consensus: &Consensus, sessions: &Sessions) {
         asked += due;
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+
     // A minion on its way to another master works through this one until it is there.
     let moved = async {
         while sessions.roster().counts().accepted > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
+
     if tokio::time::timeout(MOVED_WITHIN, moved).await.is_err() {
         tracing::warn!(
             minions = sessions.roster().counts().accepted,

@@ -40,6 +40,7 @@ impl Progress {
         if done == 0 {
             return None;
         }
+
         let missing = u128::from(target.saturating_sub(self.at.0));
         let nanos = took.as_nanos().saturating_mul(missing) / u128::from(done);
         Some(Duration::from_nanos(cast::saturating::<u64>(nanos)))
@@ -61,6 +62,7 @@ pub async fn tell(consensus: Consensus) {
             }
             return;
         }
+
         let Some(target) = consensus.newest_probed() else { continue };
         let progress = progress.get_or_insert_with(|| Progress::new(group.applied, now));
         progress.handle(group.applied, now);
@@ -70,6 +72,7 @@ pub async fn tell(consensus: Consensus) {
             let left_s = progress.left(target).map(|left| left.as_secs());
             tracing::info!(applied = group.applied, of = target, percent, left_s, "catching up");
         }
+
         if missing <= LAG_MAX
             && group.learners.contains(&consensus.id())
             && !std::mem::replace(&mut told, true)
@@ -80,9 +83,11 @@ pub async fn tell(consensus: Consensus) {
                 "caught up; the leader gives a vote if there is room"
             );
         }
+
         if told && consensus.wanted_role() == Some(Role::Learner) {
             return;
         }
+
         looks = looks.wrapping_add(1);
     }
 }

@@ -27,11 +27,13 @@ pub async fn look(credentials: &Credentials, mesh: &Arc<Mesh>) -> Option<MasterL
     if held.master(credentials.master).is_some() {
         return None;
     }
+
     tracing::warn!(
         "the master list does not name this master: asking the others whether they still count on \
          it"
     );
     mesh.learn(&held);
+
     loop {
         for peer in &held.masters {
             match mesh.ask(peer.id, Channel::Work, &Request::Probe, ASK_WITHIN).await {
@@ -49,6 +51,7 @@ pub async fn look(credentials: &Credentials, mesh: &Arc<Mesh>) -> Option<MasterL
                 Err(_) => {}
             }
         }
+
         tokio::time::sleep(AGAIN_AFTER).await;
     }
 }

@@ -72,6 +72,7 @@ pub(crate) async fn rotate_if_wanted(
     if held.wanted <= held.epoch {
         return Ok(());
     }
+
     consensus.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
     let held = consensus.tables().secrets().map_err(|error| error.to_string())?;
     let Some(master_list) = master_list(consensus) else { return Ok(()) };
@@ -184,6 +185,7 @@ pub async fn accept(
     if keep_drawn(consensus, credentials, epoch, secret).await? {
         return Ok(());
     }
+
     // A slow follower gets the request after a majority has put the secret in force. It fetches the
     // secret by itself.
     if consensus.tables().ca().is_some_and(|ca| opens(secret, &ca.secret_check)) {
@@ -272,6 +274,7 @@ pub async fn keep_current(consensus: Consensus, credentials: Arc<Credentials>) {
         if settled.as_ref() == Some(&ca.secret_check) {
             continue;
         }
+
         consensus.handle_secret(None);
         match credentials.ring.in_force(&ca) {
             Some(secret) => {
@@ -282,6 +285,7 @@ pub async fn keep_current(consensus: Consensus, credentials: Arc<Credentials>) {
                     .disk_work()
                     .run(move || ring.note_in_force(&secret))
                     .await;
+
                 match noted.and_then(|noted| noted) {
                     Ok(()) => {
                         consensus.handle_secret(Some(epoch));
@@ -316,6 +320,7 @@ async fn ask_all(consensus: &Consensus, credentials: &Credentials) -> Fetched {
             .flat_map(|master_list| &master_list.masters)
             .map(|master| master.id),
     );
+
     others.remove(&consensus.id());
 
     let mut fetched = Fetched::Lost;
@@ -340,6 +345,7 @@ async fn ask_all(consensus: &Consensus, credentials: &Credentials) -> Fetched {
             tracing::warn!(cause, "trying again");
             return Fetched::Unknown;
         }
+
         tracing::info!(from = %other, epoch, "was given the state secret in force");
         return Fetched::Held;
     }

@@ -48,6 +48,7 @@ pub async fn run(consensus: Consensus, files: Files, credentials: Arc<Credential
             absences.forget();
             continue;
         }
+
         relieve(&consensus).await;
         if let Err(cause) = sweep(&consensus, &files, &credentials, &mut absences).await {
             tracing::info!(cause, "a change of the masters has to wait; trying again");
@@ -104,6 +105,7 @@ async fn sweep(
     let Some(mut look) = Look::at(consensus)? else { return Ok(()) };
     let now = consensus.clock().monotonic();
     absences.handle_look(&look.group.voters, &look.reachable, now);
+
     // One that was decided on by a master that died before it was signed.
     master_list::settle(consensus).await.map_err(|error| error.to_string())?;
     let view = look.view(consensus.id());
@@ -115,6 +117,7 @@ async fn sweep(
     if let Some(step) = reconcile::next(&look.view(consensus.id()))? {
         return take(consensus, files, step).await;
     }
+
     let mut replaced = Ok(());
     if let Some((next, told)) =
         replacement(&look.view(consensus.id()), &consensus.tables().settings(), absences, now)
@@ -124,11 +127,13 @@ async fn sweep(
             tracing::warn!("{told}");
             return put(consensus, &next).await;
         }
+
         replaced = Err(format!(
             "an absent voter is not replaced while it may have the last copy of {lost}: \
              bring it back, or push those files again"
         ));
     }
+
     // A replacement or a sharing that has to wait does not hold up a new state secret.
     let shared = sharing::share_among(consensus, &look.group.voters)
         .await
@@ -143,6 +148,7 @@ async fn sweep(
 async fn take(consensus: &Consensus, files: &Files, step: Step) -> Result<(), String> {
     let group = consensus.group();
     let told = |error: saltern_consensus::raft::GroupError| error.to_string();
+
     match &step {
         Step::Settle | Step::AddLearner(_) | Step::Activate(_) => {}
         Step::HandOver { .. } | Step::Remove(_) | Step::Voters { .. } => {
@@ -152,6 +158,7 @@ async fn take(consensus: &Consensus, files: &Files, step: Step) -> Result<(), St
             if reconcile::next(&look.view(consensus.id()))?.as_ref() != Some(&step) {
                 return Ok(());
             }
+
             if let Some(after) = step.voters_after(&look.group.voters) {
                 let awake = awake(consensus, &after).await;
                 reconcile::bears(&after, &awake)
@@ -160,6 +167,7 @@ async fn take(consensus: &Consensus, files: &Files, step: Step) -> Result<(), St
             }
         }
     }
+
     match step {
         Step::Settle => {
             tracing::info!("finishing a change of the voters that was left half done");
@@ -207,6 +215,7 @@ async fn awake(consensus: &Consensus, masters: &BTreeSet<MasterId>) -> BTreeSet<
                 .is_ok();
         is_awake.then_some(id)
     };
+
     futures::future::join_all(masters.iter().copied().map(ask))
         .await
         .into_iter()
@@ -237,6 +246,7 @@ async fn relieve(consensus: &Consensus) {
     if own.level() == Level::Normal {
         return;
     }
+
     let group = consensus.group().leader_state();
     let keeps_up = |id: &MasterId| {
         group
@@ -246,6 +256,7 @@ async fn relieve(consensus: &Consensus) {
             .flatten()
             .is_some_and(|index| index + LAG_MAX >= group.last_log)
     };
+
     let rooms =
         group.voters.iter().filter(|id| keeps_up(id)).filter_map(|id| consensus.room_of(*id));
     let Some(successor) =
@@ -253,9 +264,11 @@ async fn relieve(consensus: &Consensus) {
     else {
         return;
     };
+
     tracing::warn!(successor = successor.name, reason = %own, "handing leadership over");
     if let Err(error) = consensus.group().transfer(successor.master).await {
         tracing::warn!(%error, "leadership was not handed over; trying again");
     }
+
     tokio::time::sleep(HANDED_OVER).await;
 }

@@ -33,10 +33,12 @@ pub(super) fn master_list(voters: &[u64], learners: &[u64]) -> MasterList {
             role,
         }
     };
+
     let voters = voters.iter().map(|id| record(*id, Role::Voter));
     let mut masters: Vec<_> =
         voters.chain(learners.iter().map(|id| record(*id, Role::Learner))).collect();
     masters.sort_by_key(|master| master.id);
+
     MasterList {
         cluster: saltern_consensus::replica::memory::CLUSTER,
         generation: 1,

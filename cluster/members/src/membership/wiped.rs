@@ -50,12 +50,14 @@ pub async fn look(
     if bootstrap || holds_data(dir) || planted::is(Planted::ReusedNodeId) {
         return None;
     }
+
     let master_list = credentials.master_list.verify(&credentials.ca).ok()?.into_inner();
     let joins =
         master_list.master(credentials.master).is_some_and(|own| own.state == MasterState::Joining);
     if !joins || dir.join(MASTER_LIST_FILE).exists() {
         return Some(CAUSE.into());
     }
+
     mesh.learn(&master_list);
     ask_until_known(&master_list, credentials.master, mesh).await.then(|| CAUSE.into())
 }
@@ -82,12 +84,14 @@ async fn ask_until_known(master_list: &MasterList, own: MasterId, mesh: &Arc<Mes
                 Ok(_) | Err(_) => {}
             }
         }
+
         if !std::mem::replace(&mut told, true) {
             tracing::info!(
                 "waiting for a leader of the cluster, before this master takes part for the first \
                  time"
             );
         }
+
         tokio::time::sleep(AGAIN_AFTER).await;
     }
 }
@@ -106,6 +110,7 @@ pub async fn known(consensus: &Consensus, master: MasterId) -> Option<bool> {
             Ok(_) | Err(_) => None,
         };
     }
+
     consensus.confirm(PASS_WITHIN).await.ok()?;
     let master_list = consensus.tables().master_list()?.peek().ok()?;
     let group = consensus.group().leader_state();

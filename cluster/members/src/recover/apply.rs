@@ -58,6 +58,7 @@ impl fmt::Display for Recovered {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "cluster         {} (generation {})", self.cluster, self.generation)?;
         writeln!(f, "master          {} ({}), the only voter", self.name, self.master)?;
+
         match self.kept {
             Some(kept) => writeln!(f, "kept            every entry up to {kept}")?,
             None => writeln!(
@@ -66,6 +67,7 @@ impl fmt::Display for Recovered {
                  it was interrupted at its end"
             )?,
         }
+
         write!(f, "{}", self.files)?;
         writeln!(f, "data directory  {}", self.data_dir.display())?;
         writeln!(f)?;
@@ -95,18 +97,21 @@ pub fn apply(
     if credentials.cluster != confirm {
         return Err(RecoverError::OtherCluster { held: credentials.cluster, given: confirm });
     }
+
     let Tried { ca, master_list, custody, secrets, files } = try_out(config, engine, &stores)?;
     if root_key.public_key() != ca.public_key {
         let held = ca.public_key.fingerprint();
         let given = root_key.public_key().fingerprint();
         return Err(RecoverError::OtherKey { held: held.to_string(), given: given.to_string() });
     }
+
     let extent = force_new_cluster::extent(&stores.log, &stores.state)?;
     let alone = extent.voters == BTreeSet::from([credentials.master]);
     let held = credentials.certificate.peek().map_or(0, |certificate| certificate.generation);
     if alone && held >= master_list.generation {
         return Err(RecoverError::Alone);
     }
+
     // Alone under an older certificate: an earlier run wrote the log and was interrupted before the
     // credentials.
     let generation = if alone { master_list.generation } else { master_list.generation + 1 };
@@ -126,6 +131,7 @@ pub fn apply(
         secrets,
         now: LogicalTime::from_unix_micros(clock.wall_unix_micros()),
     };
+
     let (next, proposal) = new_cluster.prepare(config, entropy)?;
     let files = files.gather(&config.data_dir, copies)?;
     if !alone {
@@ -137,12 +143,15 @@ pub fn apply(
             files.entries(proposal),
         )?;
     }
+
     drop(stores);
+
     // Without the secrets of rotations that were cut short: the lost masters hold them too, and the
     // next rotation would take one.
     let ring = next.ring.store(disk, &config.data_dir);
     ring.map_err(|source| CredentialsError::Io { path: config.data_dir.join(RING_FILE), source })?;
     next.store(disk, &config.data_dir)?;
+
     let kept = (!alone).then_some(extent.last);
     let Credentials { cluster, master, name, .. } = next;
     Ok(Recovered {
@@ -190,6 +199,7 @@ fn tried(copy: &Tables) -> Result<Tried, RecoverError> {
     let (Some(ca), Some(master_list), Some(custody)) = (ca, master_list, custody) else {
         return Err(RecoverError::Empty);
     };
+
     let corrupt =
         |error: saltern_wire::crypto::SignatureError| saltern_store::StoreError::Corrupt {
             what: "the master list".into(),

@@ -66,6 +66,7 @@ pub fn report(
     {
         known = Some(held);
     }
+
     let named = |ids: BTreeSet<MasterId>| {
         let name = |id: MasterId| {
             let record = known.as_ref().and_then(|known| known.master(id));
@@ -73,6 +74,7 @@ pub fn report(
         };
         ids.into_iter().map(name).collect()
     };
+
     let Extent { last, last_term, last_stamp, committed, applied, voters, learners, .. } = extent;
     let wanted = trial::read(&config.data_dir, engine, &stores, Wanted::of)?;
     Ok(Report {
@@ -106,7 +108,9 @@ pub(super) fn open(
     if let Some(quarantine) = Quarantine::read(disk, dir).map_err(file)? {
         return Err(RecoverError::Quarantined { cause: quarantine.cause });
     }
+
     let stores = Stores::open(Arc::clone(engine), dir, FlushBy::Thread)?;
+
     // A snapshot that was received and not installed when the machine died: a start would go on
     // from it.
     if let Some(snapshot) = stores.snapshots.current()
@@ -114,6 +118,7 @@ pub(super) fn open(
     {
         stores.snapshots.install(&stores.state, &snapshot)?;
     }
+
     Ok((credentials, stores))
 }
 
@@ -184,6 +189,7 @@ impl Plan {
         if let Some(other) = reports.iter().find(|report| report.cluster != best.cluster) {
             return Err(RecoverError::OtherCluster { held: best.cluster, given: other.cluster });
         }
+
         let here = |id: &MasterId| reports.iter().any(|report| report.master == *id);
         let missing = best.voters.iter().filter(|(id, _)| !here(id)).cloned().collect();
         let majority = best.voters.len() / 2 + 1;
@@ -211,6 +217,7 @@ impl fmt::Display for Plan {
             best.voters.len(),
             self.majority
         )?;
+
         if self.is_majority() {
             writeln!(
                 f,
@@ -222,6 +229,7 @@ impl fmt::Display for Plan {
                 "            an operator can later remove the masters that are lost for good"
             );
         }
+
         let name = &best.name;
         let last = best.last;
         let time = best.last_time;
@@ -231,6 +239,7 @@ impl fmt::Display for Plan {
             "kept        every entry up to {last} (of {time}): keys, jobs, \
              returns and mine values as of then"
         )?;
+
         if last > best.committed {
             writeln!(
                 f,
@@ -239,9 +248,11 @@ impl fmt::Display for Plan {
                 best.committed + 1
             )?;
         }
+
         let others: Vec<_> =
             self.survivors[1..].iter().map(|other| (other.name.as_str(), &other.files)).collect();
         best.files.tell(&others, f)?;
+
         for other in &self.survivors[1..] {
             let lacks =
                 if other.last > last { format!("entries behind {last}") } else { "nothing".into() };
@@ -252,6 +263,7 @@ impl fmt::Display for Plan {
                 other.name
             )?;
         }
+
         writeln!(
             f,
             "not known   what {} acknowledged among themselves beyond entry {last}, after {time}, \
@@ -261,10 +273,12 @@ impl fmt::Display for Plan {
              if it was cut off before, it is everything since",
             missing.join(" and ")
         )?;
+
         writeln!(
             f,
             "cancelled   jobs that are open in it: no minion may run what a lost master signed"
         )?;
+
         writeln!(
             f,
             "fenced      generation {}: minions that have seen it obey no master of an older one, \
@@ -272,12 +286,14 @@ impl fmt::Display for Plan {
             best.generation + 1,
             missing.join(" and ")
         )?;
+
         writeln!(
             f,
             "before      make sure that {} are gone for good: \
              if a majority of them runs on somewhere,",
             missing.join(" and ")
         )?;
+
         writeln!(
             f,
             "            minions that have not heard of the new generation still obey them"

@@ -29,6 +29,7 @@ impl Holdings {
         for (tree, commit) in whole {
             holdings.whole.entry(*tree).or_default().insert(commit.short());
         }
+
         for record in &wanted.environments {
             let lacking = record
                 .revisions()
@@ -40,6 +41,7 @@ impl Holdings {
                 current: revision.commit == record.current.commit,
             }));
         }
+
         holdings
     }
 
@@ -51,6 +53,7 @@ impl Holdings {
                 "the {} revision {commit} of {tree}/{environment}",
                 if *current { "current" } else { "earlier" }
             );
+
             match others.iter().find(|(_, other)| {
                 other.whole.get(tree).is_some_and(|whole| whole.contains(commit))
             }) {
@@ -69,6 +72,7 @@ impl Holdings {
                 None => writeln!(f, "lost        no survivor has {revision}")?,
             }
         }
+
         Ok(())
     }
 }

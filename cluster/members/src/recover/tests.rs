@@ -31,6 +31,7 @@ fn the_newest_log_is_chosen_and_what_is_missing_is_named() {
         "the term comes first"
     );
     assert!(!plan.is_majority());
+
     let text = plan.to_string();
     for words in [
         "2 of 5 voters are here, 3 make a majority",
@@ -43,6 +44,7 @@ fn the_newest_log_is_chosen_and_what_is_missing_is_named() {
     ] {
         assert!(text.contains(words), "{words:?} is not in:\n{text}");
     }
+
     assert!(!text.contains("brought back"), "everything is known to be committed:\n{text}");
 }
 

@@ -41,6 +41,7 @@ pub async fn lead_all(consensus: Consensus) {
             preference.handle_rest(stable(&settings), consensus.clock().monotonic());
             continue;
         }
+
         choose_timing(&consensus, &settings, &master_list).await;
         prefer(&consensus, &settings, &master_list, &mut preference).await;
     }
@@ -62,10 +63,12 @@ async fn choose_timing(consensus: &Consensus, settings: &Settings, master_list: 
     if settings.profile != ProfileChoice::Auto {
         return;
     }
+
     let measured = timing::measured(
         &consensus.latencies().pairs(consensus.id()),
         &electorate(consensus, master_list),
     );
+
     let Some(slower) = measured.filter(|measured| *measured > settings.timing) else { return };
     let command = SettingsCommand::Set { name: "timing".into(), value: serde_json::json!(slower) };
     match consensus.propose(ProposeRequest::control(Command::Settings(command))).await {
@@ -121,6 +124,7 @@ async fn prefer(
     if wanted.is_empty() || region(consensus.id()) == Some(wanted) {
         return preference.handle_rest(stable(settings), now);
     }
+
     let group = consensus.group().leader_state();
     let of_region = group.voters.iter().filter(|id| region(**id) == Some(wanted));
     let voters: Vec<Voter> =
@@ -130,6 +134,7 @@ async fn prefer(
     if let Err(error) = consensus.group().transfer(successor).await {
         tracing::warn!(%error, "leadership was not handed over; trying again later");
     }
+
     tokio::time::sleep(HANDED_OVER_REST).await;
 }
 
@@ -196,10 +201,12 @@ fn own_turn(consensus: &Consensus) -> Turn {
     let Some(runs) = consensus.profile().filter(|_| consensus.tables().cluster().is_some()) else {
         return Turn::Wait;
     };
+
     let status = consensus.status();
     if !status.quorum.fresh {
         return Turn::Wait;
     }
+
     let latencies = consensus.latencies();
     let seen = |member: &saltern_consensus::handle::RaftMember| Seen {
         id: member.id,
@@ -207,6 +214,7 @@ fn own_turn(consensus: &Consensus) -> Turn {
         reachable: member.reachable,
         runs: if member.id == consensus.id() { Some(runs) } else { latencies.runs(member.id) },
     };
+
     let members: Vec<Seen> = status.members.iter().map(seen).collect();
     turn(consensus.id(), runs, settings.timing, status.quorum.leader, &members)
 }
@@ -218,11 +226,13 @@ pub fn status(consensus: &Consensus, master_list: &MasterList) -> TimingStatus {
     let latencies = consensus.latencies();
     let runs =
         |id: MasterId| if id == consensus.id() { consensus.profile() } else { latencies.runs(id) };
+
     // One that never answered does not say what it runs with.
     let known = |id: MasterId| id == consensus.id() || latencies.to(id).is_some();
     let ids = master_list.masters.iter().map(|master| master.id);
     let other =
         ids.filter(|id| known(*id) && runs(*id) != Some(settings.timing)).map(name).collect();
+
     let pairs = latencies.pairs(consensus.id());
     let voters = consensus.group().leader_state().voters;
     let unfit =

@@ -53,11 +53,13 @@ impl Preference {
         for voter in voters.iter().filter(|voter| voter.fit) {
             self.fit_since.entry(voter.id).or_insert(now);
         }
+
         let wait =
             (stable * 2u32.pow(self.failed.min(DOUBLINGS_MAX))).min(PATIENCE_MAX.max(stable));
         if self.handed_over.is_some_and(|at| now.saturating_sub(at) < wait) {
             return None;
         }
+
         let lasting = |voter: &&Voter| {
             self.fit_since.get(&voter.id).is_some_and(|since| now.saturating_sub(*since) >= stable)
         };
@@ -65,6 +67,7 @@ impl Preference {
             .iter()
             .filter(lasting)
             .min_by_key(|voter| (voter.commit_us.unwrap_or(u64::MAX), voter.id))?;
+
         // Leadership is here again, so the handover before this one did not last.
         self.failed = if self.handed_over.is_some() { self.failed.saturating_add(1) } else { 0 };
         self.handed_over = Some(now);
@@ -135,6 +138,7 @@ mod tests {
                 handovers.push(second);
             }
         }
+
         let waits: Vec<u64> = handovers.windows(2).map(|two| two[1] - two[0]).collect();
         assert_eq!(waits[..4], [30, 60, 120, 240]);
         assert!(waits.iter().all(|wait| *wait <= PATIENCE_MAX.as_secs()), "{waits:?}");
@@ -147,6 +151,7 @@ mod tests {
         preference.handle_look(&[voter(1, true, 1)], STABLE, at(0));
         assert!(preference.handle_look(&[voter(1, true, 1)], STABLE, at(30)).is_some());
         assert!(preference.handle_look(&[voter(1, true, 1)], STABLE, at(60)).is_some());
+
         (61..400).for_each(|second| preference.handle_rest(STABLE, at(second)));
         preference.handle_look(&[voter(1, true, 1)], STABLE, at(500));
         assert!(

@@ -97,6 +97,7 @@ pub fn fits(
     else {
         return Ok(());
     };
+
     let p99_us = round_trip.p99_us;
     let one = name(one);
     let other = name(other);
@@ -121,6 +122,7 @@ pub fn may_follow(
     if profile >= current {
         return Ok(());
     }
+
     let measured =
         |ends: (MasterId, MasterId)| pairs.get(&ends).is_some_and(|link| link.count >= SAMPLES_MIN);
     let latencies = members
@@ -200,6 +202,7 @@ mod tests {
              ms. Check the network and the CPU load of both masters; \
              if they are this far apart, set the profile geo"
         );
+
         assert_eq!(fits(Profile::Geo, &pairs, &members(&[1, 2, 3]), name), Ok(()));
         assert_eq!(
             fits(Profile::Lan, &pairs, &members(&[2, 3]), name),
@@ -238,6 +241,7 @@ mod tests {
             may_follow(profile, current, pairs, &members(&[1, 2, 3]), name)
         };
         assert_eq!(may(&known, Profile::Lan, Profile::Geo), Ok(()));
+
         let refused =
             may(&unknown, Profile::Lan, Profile::Geo).expect_err("not measured").to_string();
         assert!(refused.contains("between m2 and m3 was not measured often enough"), "{refused}");
@@ -256,6 +260,7 @@ mod tests {
                 &members(&[1, 2]),
             )
         };
+
         assert!(
             near(&[(1, 3, link(1, 90)), (2, 3, link(1, 2))], Profile::Lan),
             "a busy moment is no distance"

@@ -45,6 +45,7 @@ pub fn turn(
     if runs == wanted {
         return Turn::Wait;
     }
+
     let voters = || members.iter().filter(|member| member.votes);
     if !voters().any(|voter| voter.id == own) {
         // A learner may restart at any time, once it finds itself in the member list.
@@ -54,10 +55,12 @@ pub fn turn(
             Turn::Wait
         };
     }
+
     let others = || voters().filter(|voter| voter.id != own);
     if leader.is_none() || others().any(|voter| !voter.reachable) {
         return Turn::Wait;
     }
+
     let behind = |voter: &&Seen| voter.runs.is_some_and(|runs| runs != wanted);
     if leader == Some(own) {
         if others().any(|voter| behind(&voter)) {
@@ -68,6 +71,7 @@ pub fn turn(
             others().find(|voter| voter.runs == Some(wanted)).or_else(|| others().next());
         return successor.map_or(Turn::Start, |successor| Turn::HandOver(successor.id));
     }
+
     let first = others()
         .filter(behind)
         .filter(|voter| Some(voter.id) != leader)
@@ -118,6 +122,7 @@ mod tests {
         for (own, expect) in [(1, Turn::Wait), (2, Turn::Start), (3, Turn::Wait)] {
             check(own, 1, "v1 lan, v2 lan, v3 lan", expect);
         }
+
         check(3, 1, "v1 lan, v2 geo!, v3 lan", Turn::Wait);
         check(3, 1, "v1 lan, v2 geo, v3 lan", Turn::Start);
         check(1, 1, "v1 lan, v2 geo, v3 geo!", Turn::Wait);

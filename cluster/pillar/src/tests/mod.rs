@@ -117,6 +117,7 @@ impl Fixture {
             asked: self.requests.fetch_add(1, Ordering::Relaxed),
             offset: 0,
         };
+
         let part = self.pillars.serve(&self.minion, self.ordinal, request).await?;
 
         let pillar: Pillar = decode(&part.bytes).unwrap();

@@ -67,6 +67,7 @@ impl Workers {
         let Some(program) = self.config.program.as_ref().filter(|_| !has_no_files) else {
             return Templates::new(master).perform(task);
         };
+
         let mut process = self
             .take()
             .map_or_else(|| Process::start(program, &self.config), Ok)
@@ -76,10 +77,12 @@ impl Workers {
                     "this master cannot start a process for templates: {error}"
                 ))
             })?;
+
         let done = process.perform(task, &*master, &*self.clock, &self.large)?;
         if !process.is_swollen() {
             self.idle.lock().push((process, self.clock.monotonic()));
         }
+
         done
     }
 

@@ -43,6 +43,7 @@ impl Process {
         let trace = File::from(memfd_create("templates", MemfdFlags::CLOEXEC)?);
         let mut command = Command::new(program);
         command.arg0("saltern-master").arg(ARGUMENT).arg(memory_mib.to_string()).process_group(0);
+
         // By itself the allocator reserves 1 GiB at once, which would count against the limit.
         command.env_clear().env("MIMALLOC_ARENA_RESERVE", "32MiB");
         command.envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"));
@@ -87,6 +88,7 @@ impl Process {
     ) -> io::Result<Result<Output, Unrendered>> {
         self.trace.set_len(0)?;
         self.trace.rewind()?;
+
         let mut for_keys = DECRYPTING_MAX;
         let mut deadline = clock.monotonic() + self.timeout;
         let mut message = ToWorker::Task(Box::new(task));
@@ -95,8 +97,10 @@ impl Process {
             if left.is_zero() {
                 return Err(ErrorKind::TimedOut.into());
             }
+
             self.socket.get_ref().set_read_timeout(Some(left))?;
             send(self.socket.get_ref(), &message)?;
+
             match from_worker(&mut self.socket, large)? {
                 FromWorker::Question(question @ (Question::Gpg(_) | Question::Sops(_))) => {
                     let began = clock.monotonic();
@@ -123,6 +127,7 @@ impl Process {
                  look at this master's limits of tasks and memory"
             ));
         }
+
         let signal = status.and_then(|status| status.signal());
         let trace = self.end_of_trace().unwrap_or_default();
         let why = if matches!(error, ErrorKind::TimedOut | ErrorKind::WouldBlock) {
@@ -147,6 +152,7 @@ impl Process {
              and for data or expressions that nest very deep"
                 .into()
         };
+
         match trace.lines().rev().find_map(|line| line.strip_prefix(BEGINS)) {
             Some(path) => Unrendered::Broken {
                 cause: format!("{path}: {why}"),

@@ -43,10 +43,12 @@ fn run(memory_mib: u64) -> io::Result<()> {
         let limit = Some(limit.min(getrlimit(resource).maximum.unwrap_or(u64::MAX)));
         setrlimit(resource, Rlimit { current: limit, maximum: limit })?;
     }
+
     // Where the machine has less than the limit, the kernel ends a worker before the master. Some
     // containers forbid this.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     std::panic::set_hook(Box::new(|_| process::exit(EXIT_FAULT.into())));
+
     let master = Arc::new(Master(io::stdout().as_fd().try_clone_to_owned()?.into()));
     std::thread::Builder::new().name("templates".into()).stack_size(STACK_BYTES).spawn(
         move || {
@@ -55,6 +57,7 @@ fn run(memory_mib: u64) -> io::Result<()> {
             process::exit(EXIT_FAULT.into());
         },
     )?;
+
     io::copy(&mut io::stdin(), &mut io::sink()).map(drop)
 }
 

@@ -68,6 +68,7 @@ pub(super) fn weigh<'a>(values: impl Iterator<Item = &'a Value>) -> Result<usize
         check_depth([value]).map_err(|error| error.to_string())?;
         total += weight(value);
     }
+
     if total > WEIGHT_MAX {
         return Err(format!(
             "its values take more than {} MiB of memory: serve large data as files",
@@ -103,6 +104,7 @@ impl Tree for Files {
         if let Some(content) = contents.get(environment).and_then(|files| files.get(path)) {
             return Ok(content.clone());
         }
+
         let answer = self
             .master
             .answer(Question::Read { environment: environment.into(), path: path.into() });
@@ -115,6 +117,7 @@ impl Tree for Files {
         if !self.revisions.keys().any(|known| known.as_str() == environment) {
             return Ok(Vec::new());
         }
+
         let answer = self
             .master
             .answer(Question::List { environment: environment.into() })
@@ -127,6 +130,7 @@ impl Remote {
     pub(super) fn new(files: Arc<Files>, subject: &Subject) -> Self {
         let secrets = Secrets::default();
         secrets.give(subject.secrets.clone());
+
         Self {
             files,
             host_access: subject.host_access,
@@ -144,14 +148,17 @@ impl Remote {
         if self.told.load(Ordering::Relaxed) == self.secrets.len() {
             return Ok(());
         }
+
         let mut derived = self.secrets.hidden();
         derived.retain(|text| !self.given.contains(text));
+
         if derived.iter().map(String::len).sum::<usize>() > DERIVED_BYTES_MAX {
             return Err(format!(
                 "filters make more than {DERIVED_BYTES_MAX} bytes of secrets: \
                  apply them to the secret alone"
             ));
         }
+
         self.told.store(self.secrets.len(), Ordering::Relaxed);
         self.ask(Question::Hide(derived)).map(drop)
     }

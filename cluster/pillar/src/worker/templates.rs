@@ -77,6 +77,7 @@ impl Templates {
             .map_err(Unrendered::plainly)?;
         self.spent = Some((tree, renderer));
         remote.tell_secrets().map_err(Unrendered::plainly)?;
+
         Ok(Output {
             data,
             weight,

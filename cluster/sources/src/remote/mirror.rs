@@ -104,6 +104,7 @@ impl Mirror {
     ) -> Result<Fetched, ApiError> {
         self.prepare().await?;
         let fetches = self.fetches.take();
+
         let refspec = format!("+{reference}:{reference}");
         let options =
             ["fetch", "--quiet", "--keep", "--depth=1", "--no-tags", "--no-recurse-submodules"];
@@ -113,6 +114,7 @@ impl Mirror {
             FETCH_WITHIN,
         )
         .await?;
+
         let commit = self
             .run(
                 sources,
@@ -137,6 +139,7 @@ impl Mirror {
         if missing.is_empty() {
             return Ok(());
         }
+
         let mirror = Arc::clone(&self.repository);
         let mut pack = tempfile::tempfile_in(&sources.data_dir).map_err(failure)?;
         let mut pack =
@@ -190,6 +193,7 @@ impl Mirror {
                 tokio::join!(read(git.0.stdout.take()), read(git.0.stderr.take()));
             (git.0.wait().await, output, errors)
         };
+
         tokio::select! {
             (status, output, errors) = ended => {
                 let is_whole = status.map_err(failure)?.success() && (output.len() as u64) < OUTPUT_BYTES_MAX;
@@ -220,6 +224,7 @@ impl Mirror {
             secrets::read(sources.consensus().tables(), &self.credentials.ring, name)
                 .map_err(invalid)
         };
+
         if let Some(name) = &options.password_secret {
             let pair = format!(
                 "{}:{}",
@@ -227,6 +232,7 @@ impl Mirror {
                 secret(name)?.trim_end_matches('\n')
             );
             let header = format!("Authorization: Basic {}", BASE64_STANDARD.encode(pair));
+
             // After a redirect, git would send the header to the new host.
             command.envs([
                 ("GIT_CONFIG_KEY_0", "http.followRedirects"),
@@ -238,8 +244,10 @@ impl Mirror {
                 ("GIT_CONFIG_COUNT", "2"),
             ]);
         }
+
         command.envs(options.ca_file.as_ref().map(|file| ("GIT_SSL_CAINFO", file)));
         command.envs((options.ssl_verify == Some(false)).then_some(("GIT_SSL_NO_VERIFY", "1")));
+
         let key = options.privkey_secret.as_ref().map(secret).transpose()?;
         let mut files = Vec::new();
         for (variable, content) in
@@ -252,6 +260,7 @@ impl Mirror {
             command.env(variable, file.path());
             files.push(file);
         }
+
         Ok(files)
     }
 }
@@ -299,6 +308,7 @@ fn explain(errors: &str) -> String {
             "it asks for a password: check its options user and password_secret",
         ),
     ];
+
     let known = remedies.into_iter().find(|(words, _)| errors.contains(words));
     let said: Vec<_> =
         errors.lines().map(str::trim).take_while(|line| !line.is_empty()).take(3).collect();

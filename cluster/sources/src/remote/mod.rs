@@ -43,6 +43,7 @@ impl Remotes {
                 Arc::clone(credentials),
             )
         };
+
         let mirrors =
             sources.config.remotes(tree).iter().cloned().enumerate().map(mirror).collect();
         let configured = format!("{:?}", sources.config.remotes(tree));
@@ -60,6 +61,7 @@ impl Remotes {
         if let Err(failure) = sources.confirm().await {
             return vec![failure];
         }
+
         let tree = self.tree;
         let records = sources
             .consensus()
@@ -67,6 +69,7 @@ impl Remotes {
             .environments()
             .into_iter()
             .filter(|record| record.tree == tree);
+
         let mut seen: BTreeMap<_, _> = records
             .map(|record| (record.name.clone(), sources.of_kind(tree, &record.name, KIND)))
             .collect();
@@ -81,6 +84,7 @@ impl Remotes {
             failures.extend(answer.as_ref().err().cloned());
             listed.push(answer);
         }
+
         for (environment, seen) in seen {
             let layers = Vec::new();
             let subject = "the remotes changed".into();
@@ -98,6 +102,7 @@ impl Remotes {
             };
             failures.extend(self.update_environment(sources, &listed, change).await);
         }
+
         failures
     }
 
@@ -111,6 +116,7 @@ impl Remotes {
         let environment = change.environment.clone();
         let mut failures = Vec::new();
         let is_lost = !change.seen.is_empty() && sources.is_lost(self.tree, &environment).await;
+
         let unknown = self.unknown_layer(&change);
         if let Some(name) = &unknown
             && !sources.files.have_same_remotes(self.tree).await
@@ -120,6 +126,7 @@ impl Remotes {
                  remotes"
             ))];
         }
+
         let is_settled = !change.seen.is_empty() && unknown.is_none() && !is_lost;
         for (index, (mirror, listed)) in self.mirrors.iter_mut().zip(listed).enumerate() {
             let Some(mapping) = Mapping::of(&mirror.remote, &environment) else { continue };
@@ -136,6 +143,7 @@ impl Remotes {
                 )))),
                 Step::Fetch(reference) => Some(mirror.fetch(sources, &reference, &mapping).await),
             };
+
             match fetched {
                 None => change.sources.extend(former),
                 Some(Ok(Fetched { commit, layer, subject, notes })) => {
@@ -147,6 +155,7 @@ impl Remotes {
                         commit: Some(commit),
                         master: None,
                     });
+
                     change.subject = subject;
                     change.notes.extend(notes);
                 }
@@ -158,6 +167,7 @@ impl Remotes {
                 }
             }
         }
+
         if change.sources != change.seen || is_lost {
             match sources.publish(change).await {
                 Ok(pushed) => pushed
@@ -167,6 +177,7 @@ impl Remotes {
                 Err(failure) => failures.push(about(environment.as_str(), failure)),
             }
         }
+
         failures
     }
 
@@ -211,6 +222,7 @@ fn step(
             Step::Keep
         };
     };
+
     match refs.find(mapping).filter(|_| environments.contains(environment)) {
         Some((_, commit)) if former.is_some_and(|former| former.commit == Some(commit)) => {
             Step::Keep

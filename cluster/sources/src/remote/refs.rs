@@ -94,12 +94,14 @@ impl Mapping {
             ("root", &root),
             ("mountpoint", &mountpoint),
         ];
+
         name.extend(
             details
                 .iter()
                 .filter(|(_, value)| !value.is_empty())
                 .map(|(key, value)| format!(" {key}={value}")),
         );
+
         let candidates = match &explicit {
             Some(reference) => vec![reference.clone()],
             None if is_base => vec!["master".into(), "main".into()],

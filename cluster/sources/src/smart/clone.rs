@@ -96,12 +96,14 @@ async fn start(
         "--stateless-rpc",
         "--strict",
     ]));
+
     if !branches.is_empty() {
         command.env(
             "GIT_OBJECT_DIRECTORY",
             git(sources.files.repository(tree)).map_err(failure)?.path().join("objects"),
         );
     }
+
     command.args(options).arg(dir.path()).stdin(input).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = command.kill_on_drop(true).spawn().map_err(failure)?;
     let Some(stdout) = child.stdout.take() else { unreachable!("it is piped") };

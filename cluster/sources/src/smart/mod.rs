@@ -53,6 +53,7 @@ pub async fn advertise(
         }
         Service::UploadPack => clone::advertise(sources, pusher, tree).await?,
     };
+
     Ok([
         protocol::line(format!("# service={}\n", service.as_str()).as_bytes()),
         protocol::FLUSH.into(),
@@ -98,5 +99,6 @@ async fn branches(
             }
         }
     }
+
     Ok(branches)
 }

@@ -48,6 +48,7 @@ impl Commands {
             if let Some(rest) = bytes.strip_prefix(FLUSH) {
                 return Some((commands, rest));
             }
+
             let length =
                 usize::from_str_radix(std::str::from_utf8(bytes.get(..4)?).ok()?, 16).ok()?;
             commands
@@ -60,6 +61,7 @@ impl Commands {
     fn take(&mut self, line: &str) -> Option<()> {
         let (command, capabilities) = line.split_once('\0').unwrap_or((line, ""));
         self.has_side_band |= capabilities.split(' ').any(|word| word == "side-band-64k");
+
         let id = |text: &str| text.parse().ok().map(|id| (id != ABSENT).then_some(id));
         match command.split(' ').collect::<Vec<_>>()[..] {
             ["shallow", _] => self.is_shallow = true,
@@ -83,6 +85,7 @@ impl Commands {
                     format!("ng {reference} {:.TEXT_MAX$}\n", why.replace(char::is_control, " "))
                 }
             };
+
             status.extend(line(verdict.as_bytes()));
             let (prefix, text) =
                 outcome.as_ref().map_or_else(|why| ("error: ", why), |text| ("", text));
@@ -91,6 +94,7 @@ impl Commands {
                     .map(|text| format!("{prefix}{}\n", text.replace(char::is_control, " "))),
             );
         }
+
         status.extend(FLUSH);
         if self.has_side_band {
             [band(2, messages.as_bytes()), band(1, &status), FLUSH.into()].concat()

@@ -32,6 +32,7 @@ pub async fn receive_pack(
         // Git tries its credentials this way before it sends a large pack.
         return Ok(Vec::new());
     }
+
     let outcomes = Push { sources, pusher, tree }.run(&commands, rest.chain(body)).await;
     let outcomes = outcomes.unwrap_or_else(|failure| vec![Err(failure); commands.updates.len()]);
     Ok(commands.report(&outcomes.into_iter().map(in_words).collect::<Vec<_>>()))
@@ -77,6 +78,7 @@ impl Push<'_> {
         let _turn = sources.turn_to_push(pusher).await?;
         let pack = Room::of(sources, tree, Some(&pusher.actor)).await?.spool(pack).await?;
         let _writing = sources.files.writing(tree).await;
+
         // The client may have taken long, so the room is measured again.
         let room = Room::of(sources, tree, Some(&pusher.actor)).await?;
         let may_push = |(_, environment): (&str, Environment)| {
@@ -94,10 +96,12 @@ impl Push<'_> {
             }
             return Err(failure);
         }
+
         let mut outcomes = Vec::new();
         for update in &commands.updates {
             outcomes.push(self.update(update, &room).await);
         }
+
         Ok(outcomes)
     }
 
@@ -114,6 +118,7 @@ impl Push<'_> {
         let kind = SourceKind::Push;
         let seen = self.replaced(branch, &environment, update).await?;
         let old = seen.first().and_then(|source| source.commit);
+
         let mut change = Change {
             tree,
             environment,
@@ -125,6 +130,7 @@ impl Push<'_> {
             actor: Some(pusher.actor.clone()),
             notes: Vec::new(),
         };
+
         if let Some(new) = update.new {
             // The size of a layer is known only once it is stored, so the layers of earlier
             // branches are judged here.
@@ -139,6 +145,7 @@ impl Push<'_> {
             let forced = !is_fast_forward || self.disables_top_file(&change.environment);
             change = Change { sources: vec![source], subject, notes, forced, ..change };
         }
+
         sources.permit(pusher, tree, &change.environment, change.forced).await?;
         sources.publish(change).await
     }
@@ -167,6 +174,7 @@ impl Push<'_> {
                 "{tree}/{environment} follows the branch {name}: push {branch}:{name}"
             )));
         }
+
         let stands = seen.first().and_then(|source| source.commit);
         if stands != update.old && stands != update.new && !sources.is_lost(tree, environment).await
         {
@@ -177,6 +185,7 @@ impl Push<'_> {
             }
             return Err(overtaken(tree, environment, current.as_ref()));
         }
+
         Ok(seen)
     }
 }
@@ -191,6 +200,7 @@ fn import(
             "the push lacks the commit {new}: push again"
         )));
     }
+
     let subject = read_commit(&**repository, new)?.subject;
     let is_fast_forward = match old {
         Some(old) => {
@@ -198,6 +208,7 @@ fn import(
         }
         None => true,
     };
+
     let layer::Imported { layer, notes, stored_bytes } =
         layer::from_commit(repository, new, Import { keeps_history: true, ..Import::default() })?;
     Ok(Imported { layer, subject, notes, stored_bytes, is_fast_forward })
@@ -241,6 +252,7 @@ mod tests {
             "refs/heads/HEAD",
             "main",
         ];
+
         for reference in refused {
             assert!(environment_of(reference).is_err(), "{reference}");
         }

@@ -32,6 +32,7 @@ async fn only_sls_files_outside_sls_check_ignore_are_parsed() {
 #[tokio::test(start_paused = true)]
 async fn a_broken_file_that_did_not_change_does_not_block_a_push() {
     let fixture = Fixture::start().await;
+
     // This bypasses the checks.
     fixture.cluster.push(TreeKind::Files, "base", &[("old.sls", BROKEN)]).await;
 

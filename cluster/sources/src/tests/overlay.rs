@@ -31,6 +31,7 @@ async fn fileserver_backend_orders_watched_directories_and_remotes() {
         ([Backend::Roots, Backend::Gitfs], "watched"),
         ([Backend::Gitfs, Backend::Roots], "remote"),
     ];
+
     for (order, winner) in orders {
         let config = SourcesConfig { fileserver_backend: order.into(), ..SourcesConfig::default() };
         let fixture = Fixture::with_config(TreeKind::Files, config).await;
@@ -108,6 +109,7 @@ async fn a_lost_revision_is_not_rebuilt_without_one_of_its_sources() {
     let fixture = Fixture::start().await;
     fixture.publish(SourceKind::Roots, &[("issue", "watched")]).await.unwrap();
     fixture.cluster.repository(TreeKind::Files).reset().unwrap();
+
     // A survey makes the master look at its disk.
     fixture.cluster.files.survey().await;
 

@@ -68,6 +68,7 @@ pub fn write(operations: &[Operation]) -> Result<String, EdnError> {
         .iter()
         .map(|operation| operation.begun_ns.max(operation.ended().unwrap_or(0)))
         .max();
+
     let last_ns = newest.unwrap_or_default();
     let mut moments = Vec::with_capacity(2 * operations.len());
     for (line, operation) in operations.iter().enumerate() {
@@ -76,6 +77,7 @@ pub fn write(operations: &[Operation]) -> Result<String, EdnError> {
         let at_ns = operation.ended().map_or(last_ns, |end| end.max(at_ns));
         moments.push(Moment { at_ns, end: true, line, operation });
     }
+
     moments.sort_by_key(|moment| {
         (moment.operation.is_unknown() && moment.end, moment.at_ns, moment.end, moment.line)
     });
@@ -86,6 +88,7 @@ pub fn write(operations: &[Operation]) -> Result<String, EdnError> {
         write_value(&Value::Object(map), &mut text);
         text.push('\n');
     }
+
     Ok(text)
 }
 
@@ -110,11 +113,14 @@ impl<'a> Processes<'a> {
             self.taken.insert(moment.line, number);
             return number;
         }
+
         let number = self.taken.remove(&moment.line).unwrap_or_default();
+
         // Who never heard the end may still be at it.
         if !moment.operation.is_unknown() {
             self.free.entry(client).or_default().push(number);
         }
+
         number
     }
 }
@@ -128,6 +134,7 @@ fn entry(index: usize, moment: &Moment<'_>, process: u64) -> Result<Map<String, 
         (_, true, true, _) => ":ok",
         (_, true, false, false) => ":fail",
     };
+
     let process = if nemesis { json!(":nemesis") } else { json!(process) };
     let mut op = serde_json::to_value(&operation.op)?;
     let name = op.get("f").and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -142,8 +149,10 @@ fn entry(index: usize, moment: &Moment<'_>, process: u64) -> Result<Map<String, 
     if let Some(key) = op.get("k") {
         map.insert("key".into(), key.clone());
     }
+
     map.insert("time".into(), json!(at_ns));
     map.insert("client".into(), json!(operation.process));
+
     if *end {
         map.insert("line".into(), json!(line));
         map.insert("ver".into(), json!(operation.revision));
@@ -152,6 +161,7 @@ fn entry(index: usize, moment: &Moment<'_>, process: u64) -> Result<Map<String, 
         map.insert("done".into(), json!(operation.ok));
         map.insert("deed".into(), std::mem::take(&mut op));
     }
+
     Ok(map)
 }
 
@@ -162,6 +172,7 @@ fn shown(op: &Op, json: &Value, end: bool) -> (Option<&'static str>, Value) {
         let steps = lists.iter().map(|name| json!([":append", list(round, name), element]));
         return (Some(":txn"), steps.collect());
     }
+
     if let Op::ReadLists { round, lists } | Op::FinalLists { round, lists } = op {
         let steps = lists.iter().map(|(name, found)| {
             let found = if end { json!(found) } else { Value::Null };
@@ -169,6 +180,7 @@ fn shown(op: &Op, json: &Value, end: bool) -> (Option<&'static str>, Value) {
         });
         return (Some(":txn"), steps.collect());
     }
+
     let observed = json.get("r").filter(|_| end);
     (None, observed.or_else(|| json.get("v")).cloned().unwrap_or_default())
 }
@@ -199,9 +211,11 @@ fn write_value(value: &Value, text: &mut String) {
                     }
                     _ => drop(write!(text, "{}", Value::String(key.clone()))),
                 }
+
                 text.push(' ');
                 write_value(value, text);
             }
+
             text.push('}');
         }
     }
@@ -232,6 +246,7 @@ pub fn read(text: &str) -> Result<Vec<Operation>, EdnError> {
         }
         index += 1;
     }
+
     Ok(operations.into_values().collect())
 }
 
@@ -242,6 +257,7 @@ fn operation(entry: &Value) -> Result<Operation, String> {
     if let Value::Object(op) = field("deed")? {
         line.extend(op.clone());
     }
+
     line.insert("p".into(), field("client")?.clone());
     line.insert("ok".into(), field("done")?.clone());
     line.insert("ver".into(), field("ver")?.clone());
@@ -285,6 +301,7 @@ impl Parser<'_> {
         if !self.skip_space() {
             return self.wrong("there is a value");
         }
+
         match self.bytes[self.at] {
             b'{' => self.map(depth),
             b'[' => self.vector(depth),
@@ -314,13 +331,16 @@ impl Parser<'_> {
                 self.at += 1;
                 return Ok(Value::Object(map));
             }
+
             let is_keyword = self.bytes[self.at] == b':';
             let Value::String(key) = self.value_within(depth)? else {
                 return self.wrong("a key is a word or a text");
             };
+
             let key = if is_keyword { key[1..].to_owned() } else { key };
             map.insert(key, self.value_within(depth)?);
         }
+
         self.wrong("the map ends")
     }
 
@@ -330,6 +350,7 @@ impl Parser<'_> {
         while end < self.bytes.len() && self.bytes[end] != b'"' {
             end += if self.bytes[end] == b'\\' { 2 } else { 1 };
         }
+
         let Some(text) = self.bytes.get(self.at..=end) else { return self.wrong("the text ends") };
         match serde_json::from_slice(text) {
             Ok(value) => {
@@ -353,9 +374,11 @@ impl Parser<'_> {
                 .ok()
                 .filter(|value: &Value| value.is_number() || value.is_boolean()),
         };
+
         let Some(value) = value else {
             return self.wrong("a number, a keyword, nil, true or false");
         };
+
         self.at += length;
         Ok(value)
     }

@@ -32,6 +32,7 @@ fn all() -> Vec<Operation> {
         )]),
         missing: vec![("b".into(), "expired".into())],
     };
+
     let job = JobAsked { pure: true, minions: some(&["a"]), expect: "00".into(), ttl_ms: 1 };
     let text = String::from;
     let kinds = [
@@ -70,17 +71,20 @@ fn all() -> Vec<Operation> {
         Op::FinalKeys { keys: BTreeMap::new() },
         Op::FinalMine { counters: BTreeMap::from([(text("m"), 3)]) },
     ];
+
     let mut history = Vec::new();
     for (number, op) in kinds.into_iter().enumerate() {
         let at = number as u64 * 10;
         let process =
             if matches!(op, Op::Strike { .. } | Op::Phase { .. }) { "nemesis" } else { "someone" };
+
         // One is refused, one is never heard of, and all overlap their neighbours.
         let mut operation =
             operation(process, op, at, if number == 8 { NEVER } else { at as i64 + 15 });
         operation.ok &= number != 1;
         history.push(operation);
     }
+
     history
 }
 
@@ -102,6 +106,7 @@ fn a_process_does_one_thing_at_a_time_and_none_after_an_unknown_outcome() {
             .nth(1)
             .and_then(|rest| rest.split(',').next())
             .expect("a process");
+
         if line.contains(":type :invoke") {
             assert!(!ended.contains(process), "{process} goes on after an unknown outcome");
             assert!(busy.insert(process), "{process} does two things at a time");
@@ -110,8 +115,10 @@ fn a_process_does_one_thing_at_a_time_and_none_after_an_unknown_outcome() {
             ended.extend(line.contains(":type :info").then_some(process));
         }
     }
+
     let counts =
         [":type :invoke", ":type :fail", ":type :info"].map(|kind| text.matches(kind).count());
+
     // Two operations of the nemesis have an :info at either end.
     assert_eq!(counts, [23, 1, 5]);
 }
@@ -131,12 +138,14 @@ fn a_checker_that_knows_jepsen_only_judges_the_lists() {
         let parsed = History::from_edn(&text).expect("EDN as Jepsen writes it");
         adya::check(&parsed, Workload::ListAppend, &Opts::default())
     };
+
     history.push(operation(
         "reads",
         Op::ReadLists { round: 1, lists: lists(&[1, 2], &[1, 2]) },
         30,
         35,
     ));
+
     assert_eq!(judged(&history).valid, Valid::True);
     history.push(operation(
         "reads",
@@ -144,6 +153,7 @@ fn a_checker_that_knows_jepsen_only_judges_the_lists() {
         40,
         45,
     ));
+
     assert_eq!(judged(&history).valid, Valid::False);
 }
 

@@ -283,6 +283,7 @@ impl<'a> Facts<'a> {
                 Op::ReadDigest { digest } => drop(facts.digests.insert(process, digest)),
             }
         }
+
         facts
     }
 }
@@ -316,6 +317,7 @@ fn check_worth(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     if facts.leaders.is_empty() {
         found.insert(Violation::Empty("no master ever led".into()));
     }
+
     for (what, read) in [("keys", facts.keys.len()), ("digest", facts.digests.len())] {
         let masters = facts.masters.len();
         if read != masters || masters == 0 {
@@ -333,12 +335,14 @@ fn check_submits(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             by_request.entry(&job.request).or_default().insert((*jid).clone());
         }
     }
+
     for (operation, request, minions, jid) in &facts.submits {
         let mut jids = by_request.get(request).cloned().unwrap_or_default();
         if let (false, true, Some(jid)) = (operation.ok, operation.ended_ns != NEVER, jids.first())
         {
             found.insert(Violation::RefusedRan { request: (*request).clone(), jid: jid.clone() });
         }
+
         if operation.ok {
             jids.extend(jid.cloned());
             for master in &facts.masters {
@@ -363,6 +367,7 @@ fn check_submits(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                 }
             }
         }
+
         if jids.len() > 1 {
             found.insert(Violation::RequestTwice { request: (*request).clone(), jids });
         }
@@ -381,6 +386,7 @@ fn check_order(history: &[Operation], found: &mut BTreeSet<Violation>) {
     let mut by_end = by_begin.clone();
     by_begin.sort_by_key(|operation| operation.begun_ns);
     by_end.sort_by_key(|operation| operation.ended_ns);
+
     let name =
         |operation: &Operation| format!("{:?} at revision {}", operation.op, operation.revision);
     let mut ended: _ = by_end.into_iter().peekable();
@@ -393,6 +399,7 @@ fn check_order(history: &[Operation], found: &mut BTreeSet<Violation>) {
                 newest = Some(earlier);
             }
         }
+
         if let Some(earlier) = newest.filter(|earlier| earlier.revision >= later.revision) {
             found.insert(Violation::OutOfOrder { earlier: name(earlier), later: name(later) });
         }
@@ -434,9 +441,11 @@ fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                     cause,
                 });
             };
+
             let waits = |(minion, state): (&String, &String)| {
                 state == "waiting" && facts.rotten.contains(minion.as_str())
             };
+
             // A batch pauses when it loses a minion that may be running, and no simulated operator
             // resumes it.
             let pauses = |(minion, state): (&String, &String)| {
@@ -445,6 +454,7 @@ fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             };
             let waits_for_rotten =
                 job.progress.iter().any(waits) || job.progress.iter().any(pauses);
+
             for minion in job.expected.symmetric_difference(&job.progress.keys().cloned().collect())
             {
                 wrong(
@@ -452,9 +462,11 @@ fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                     "it is targeted and has no state, or has one and is not targeted".into(),
                 );
             }
+
             for minion in job.returns.keys().filter(|minion| !job.expected.contains(*minion)) {
                 wrong(minion, "it returned and is not targeted".into());
             }
+
             for (minion, state) in &job.progress {
                 let returned = job.returns.contains_key(minion);
                 let started = facts.starts.contains_key(&(minion, *jid));
@@ -483,9 +495,11 @@ fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                     other => wrong(minion, format!("at the end it is {other}")),
                 }
             }
+
             if !job.done && !waits_for_rotten {
                 wrong(&"all".into(), "the job is not done".into());
             }
+
             // An outcome that rotted on its way is told as interrupted, and may have been recorded
             // before.
             let is_rotten =
@@ -506,6 +520,7 @@ fn check_keys(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             (&facts.accepted, "accepted", "acceptance"),
             (&facts.rejected, "rejected", "rejection"),
         ];
+
         for (minions, wanted, word) in wanted {
             for minion in minions {
                 if keys.get(*minion).is_none_or(|state| state != wanted) {
@@ -523,6 +538,7 @@ fn check_agreement(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             found.insert(Violation::Differs { what, masters });
         }
     };
+
     for (jid, masters) in &facts.jobs {
         let missing = facts.masters.len().saturating_sub(masters.len());
         let mut values: BTreeSet<String> = masters.values().map(|job| format!("{job:?}")).collect();
@@ -531,6 +547,7 @@ fn check_agreement(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
         }
         compare(format!("the job {jid}"), values, format!("{masters:?}"));
     }
+
     compare(
         "keys".into(),
         facts.keys.values().map(|keys| format!("{keys:?}")).collect(),

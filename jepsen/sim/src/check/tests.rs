@@ -52,12 +52,14 @@ fn good() -> Vec<Operation> {
     for minion in ["minion-1", "minion-2"] {
         history.note(minion, Op::Start { jid: JID.into() }, 0, at(22));
     }
+
     for master in ["m1", "m2", "m3"].map(str::to_owned) {
         history.note(master.clone(), Op::ReadJob { jid: JID.into(), job: job("r1") }, 9, at(90));
         let keys = BTreeMap::from([("minion-1".to_owned(), "accepted".to_owned())]);
         history.note(master.clone(), Op::ReadKeys { keys }, 9, at(91));
         history.note(master, Op::ReadDigest { digest: "ab".into() }, 9, at(92));
     }
+
     history.operations()
 }
 
@@ -115,6 +117,7 @@ fn a_second_start_is_found() {
     expect("minion-1 started 20261123000000000101 twice", |history| {
         history.push(history[position(history, |op| matches!(op, Op::Start { .. }))].clone());
     });
+
     expect("which no master holds", |history| {
         let op = Op::Start { jid: "20261123000000000201".into() };
         history.push(Operation {
@@ -135,6 +138,7 @@ fn a_request_with_two_jobs_is_found() {
             }
         }
     });
+
     expect("the request r1 has the jobs", |history| {
         history.push(submit("r1", Some("20261123000000000301"), 6, 30, 40))
     });
@@ -168,6 +172,7 @@ fn an_outcome_that_does_not_fit_is_found() {
     expect("never started", |history| {
         history.retain(|operation| !matches!(operation.op, Op::Start { .. }))
     });
+
     let expired = |history: &mut Vec<Operation>, may_expire| {
         each_job(history, |job| {
             job.may_expire = may_expire;
@@ -175,11 +180,13 @@ fn an_outcome_that_does_not_fit_is_found() {
             job.returns.remove("minion-2");
         });
     };
+
     expect("at the end it is expired", |history| expired(history, true));
     let mut unstarted = good();
     unstarted.retain(|operation| operation.process != "minion-2");
     expired(&mut unstarted, false);
     assert_eq!(check(&unstarted).len(), 1, "its time has not ended");
+
     expired(&mut unstarted, true);
     assert_eq!(check(&unstarted), [], "no master offered it in time");
     expect("which has", |history| {
@@ -196,6 +203,7 @@ fn only_a_minion_whose_disk_rotted_may_forget_what_it_owes() {
             job.conflicts = 1;
         });
     };
+
     expect("minion-2 in 20261123000000000101: at the end it is unreachable", forgets);
     expect("contradict the recorded ones", forgets);
     let mut rotten = good();
@@ -205,6 +213,7 @@ fn only_a_minion_whose_disk_rotted_may_forget_what_it_owes() {
     assert!(
         matches!(check(&rotten).as_slice(), [Violation::Outcome { minion, .. }] if minion == "minion-2")
     );
+
     rotten[fault].op = Op::Fault { fault: "rot minion-2".into() };
     assert_eq!(check(&rotten), []);
     let start = position(&rotten, |op| matches!(op, Op::Start { .. }));
@@ -223,6 +232,7 @@ fn masters_that_disagree_are_found() {
             job.returns.insert("minion-1".into(), "finished false".into());
         }
     });
+
     expect("disagree about their rows", |history| {
         let at = position(history, |op| matches!(op, Op::ReadDigest { .. }));
         history[at].op = Op::ReadDigest { digest: "cd".into() };
@@ -238,22 +248,26 @@ fn writes_out_of_order_are_found() {
     let mut history = good();
     let second = "20261123000000000201";
     history.push(submit("r2", Some(second), 7, 30, 40));
+
     for operation in history.clone() {
         if let Op::ReadJob { .. } = &operation.op {
             let op = Op::ReadJob { jid: second.into(), job: job("r2") };
             history.push(Operation { op, ..operation });
         }
     }
+
     for minion in ["minion-1", "minion-2"] {
         let started = position(&history, |op| matches!(op, Op::Start { .. }));
         let op = Op::Start { jid: second.into() };
         history.push(Operation { process: minion.into(), op, ..history[started].clone() });
     }
+
     assert_eq!(check(&history), []);
     let at = history.iter().position(|operation| operation.revision == 7).expect("it is there");
     history[at].revision = 4;
     let found = check(&history);
     assert!(matches!(found.as_slice(), [Violation::OutOfOrder { .. }]), "{found:?}");
+
     history[at].begun_ns = 15;
     assert_eq!(check(&history), [], "they overlapped");
 }
@@ -264,6 +278,7 @@ fn a_run_that_shows_nothing_is_no_success() {
     expect("no fault was made", |history| {
         history.retain(|operation| !matches!(operation.op, Op::Fault { .. }))
     });
+
     expect("of 2 submissions", |history| {
         let at = position(history, |op| matches!(op, Op::Submit { .. }));
         history.remove(at);
@@ -285,6 +300,7 @@ fn a_forgotten_rejection_is_found() {
             }
         }
     };
+
     expect("the rejection of stranger was acknowledged and is missing on m1", |history| {
         reject(history, None)
     });

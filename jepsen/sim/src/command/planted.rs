@@ -31,6 +31,7 @@ impl Planted {
         let hunts = if named.is_empty() { HUNTS.to_vec() } else { named };
         let program = std::env::current_exe().context("where this program is")?;
         let all = hunts.len();
+
         let mut missed = 0;
         for hunt in hunts {
             let caught = hunt.run(&program, self.seed, self.seeds_max)?;
@@ -40,6 +41,7 @@ impl Planted {
             }
             missed += usize::from(!caught.is_caught());
         }
+
         println!("{all} bugs, {missed} of them not caught");
         Ok(if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }

@@ -59,12 +59,14 @@ impl Simulation {
             println!("{}", process::line(&outcome));
             return Ok(code_of(outcome.broken.is_empty()));
         }
+
         let mut broken = 0;
         for seed in self.seed..self.seed + self.count {
             let outcome = self.one(of_seed(seed))?;
             self.tell(&outcome)?;
             broken += usize::from(!outcome.broken.is_empty());
         }
+
         println!("{} seeds, {broken} of them broke something", self.count);
         Ok(code_of(broken == 0))
     }
@@ -89,6 +91,7 @@ impl Simulation {
             let program = std::env::current_exe().context("where this program is")?;
             return Ok(process::outcome(&program, options)?);
         }
+
         let done = run_apart(options);
         if let (Some(path), Ok(run)) = (&self.history, &done) {
             std::fs::write(path, history::to_bytes(&run.history))
@@ -109,9 +112,11 @@ impl Simulation {
             options.seed,
             broken.len()
         );
+
         if broken.is_empty() {
             return Ok(());
         }
+
         println!("{outcome}");
         let usual = Some(Path::new(SEEDS)).filter(|path| path.exists());
         if let Some(path) = self.keep.as_deref().or(usual)
@@ -119,6 +124,7 @@ impl Simulation {
         {
             println!("  kept in {}", path.display());
         }
+
         Ok(())
     }
 }

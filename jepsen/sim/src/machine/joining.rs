@@ -112,6 +112,7 @@ impl Joining {
                 }
             }
         }
+
         None
     }
 
@@ -120,6 +121,7 @@ impl Joining {
             self.phase = Phase::Idle;
             return;
         };
+
         let ask = match errand {
             Errand::Ask(ask) => ask(*request),
             Errand::Rejoin { at, gone, identity } => masters[*at].rejoin(*gone, identity),
@@ -128,6 +130,7 @@ impl Joining {
             }
             Errand::Join { token: None, .. } => Ask::Token { request: draw(&mut self.rng) },
         };
+
         let living: Vec<usize> =
             (0..masters.len()).filter(|at| masters[*at].open.borrow().is_some()).collect();
         let Some(master) = living.choose(&mut self.rng).copied() else { return self.pause(now) };
@@ -136,6 +139,7 @@ impl Joining {
         else {
             return self.pause(now);
         };
+
         let ticket = requests.ask(ask);
         self.phase = Phase::Asked {
             requests,
@@ -159,6 +163,7 @@ impl Joining {
         {
             *token = None;
         }
+
         let is_told = failure.message.contains("join again with a token");
         if !is_told || !matches!(self.errands.front(), Some((_, Errand::Rejoin { .. }))) {
             return;
@@ -189,6 +194,7 @@ impl Joining {
                     )
                 }
             };
+
             tracing::info!(%failure, again, "an errand was not done");
             if again {
                 self.heed(failure);
@@ -196,6 +202,7 @@ impl Joining {
                 return None;
             }
         }
+
         self.phase = Phase::Idle;
         if let (Some((_, Errand::Join { token, .. })), Answered::Token(secret)) =
             (self.errands.front_mut(), &told)
@@ -203,6 +210,7 @@ impl Joining {
             *token = Some((secret.clone(), draw(&mut self.rng)));
             return None;
         }
+
         match (self.errands.pop_front(), told) {
             (Some((_, Errand::Rejoin { at, identity, .. })), Answered::Joined(grant)) => {
                 Some(Fresh { at, identity, grant, joins: false })

@@ -116,6 +116,7 @@ fn io(
         Host::Master(number) => Some(MasterId(u64::from(number))),
         Host::Minion(_) => None,
     };
+
     Io {
         transport: Arc::new(SimTransport::new(master, switch.connections.clone())),
         clock: Arc::new(SimClock::new(wall.clone())),
@@ -210,6 +211,7 @@ impl Master {
         let entropy = SimEntropy::new(self.common.seed, self.host.number(), u64::MAX);
         let mut config = self.config.clone();
         config.api_token_file = config.data_dir.join("api.token");
+
         let bootstrapped = bootstrap::init(
             &config,
             RootKey::draw(&entropy),
@@ -307,6 +309,7 @@ impl Master {
     async fn serve(&self, switch: &Switch) -> Ended {
         let boot = self.boots.get() + 1;
         self.boots.set(boot);
+
         let credentials = loop {
             match Credentials::load(&self.disk, &self.config.data_dir) {
                 Ok(credentials) => break Arc::new(credentials),
@@ -314,6 +317,7 @@ impl Master {
                 Err(error) => return Err(error.into()),
             }
         };
+
         self.id.set(credentials.master);
         let io = io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
         let edges = Edges {
@@ -327,6 +331,7 @@ impl Master {
             sessions_on: None,
             connections_max: u64::MAX,
         };
+
         let node_config = NodeConfig {
             pillar: Default::default(),
             data_dir: self.config.data_dir.clone(),
@@ -342,6 +347,7 @@ impl Master {
             drill: None,
             level: self.level.get(),
         };
+
         let bootstrap = self.bootstrap_proposal()?;
         let node = match Node::start(node_config, edges, credentials, bootstrap).await {
             Ok(node) => Rc::new(node),
@@ -352,10 +358,12 @@ impl Master {
                 return self.end(fate).await;
             }
         };
+
         bootstrap::settle(&self.disk, &self.config.data_dir)?;
         let requests = Rc::new(Requests::default());
         *self.open.borrow_mut() = Some((Rc::clone(&requests), node.consensus.clone()));
         *self.sessions.borrow_mut() = Some(node.sessions.clone());
+
         tokio::select! {
             () = serve(requests, Rc::clone(&node)) => Ok(()),
             cause = node.failed() => self.end(match cause {
@@ -487,6 +495,7 @@ impl Minion {
             data_dir: MINION_DIR.into(),
             ..saltern_minion::Config::new(self.id.clone())
         };
+
         let facts = Map::from_iter([("id".to_owned(), Value::from(self.id.as_str()))]);
         let relay = Arc::new(OnceLock::new());
         let agent = loop {
@@ -498,6 +507,7 @@ impl Minion {
                 relay: Arc::clone(&relay),
                 executions: self.executions.clone(),
             };
+
             let io = io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
             match Agent::start(config.clone(), io, Arc::new(executor)) {
                 Ok(agent) => break agent,
@@ -509,6 +519,7 @@ impl Minion {
                 Err(error) => return Err(error.into()),
             }
         };
+
         relay.get_or_init(|| agent.relay());
         *self.agent.borrow_mut() = Some(agent);
         std::future::pending().await

@@ -217,6 +217,7 @@ impl Fanout for SimFanout {
 async fn serve_subscriber(socket: Arc<Socket>, from: String, subscribers: Subscribers) {
     let (mut writer, mut reader) = halves(&socket, &from, FANOUT_FRAME_BYTES_MAX);
     let Ok(Ok(hello)) = tokio::time::timeout(HELLO_TIMEOUT, reader.recv()).await else { return };
+
     let Ok(bytes) = <[u8; 16]>::try_from(hello.as_ref()) else { return };
     let capability = Capability(bytes);
     let Some(mut queue) = subscribers.enter(capability) else { return };
@@ -229,12 +230,14 @@ async fn serve_subscriber(socket: Arc<Socket>, from: String, subscribers: Subscr
             next = queue.recv().await;
         }
     };
+
     tokio::select! {
         biased;
         () = send => {}
         // A subscriber says nothing after its capability: this ends when its connection does.
         _ = reader.recv() => {}
     }
+
     subscribers.leave(capability);
 }
 
@@ -275,6 +278,7 @@ impl MeshTransport for SimTransport {
                 }
             }
         });
+
         Ok(Box::new(SimListener { accepted, address: bind.clone(), _task: task }))
     }
 }

@@ -32,6 +32,7 @@ where
             pending().await
         }
     });
+
     sim.client("client", async move {
         client.await;
         Ok(())
@@ -50,6 +51,7 @@ fn whole_messages_go_both_ways_in_order() {
         }
         assert!(link.receiver.recv().await.is_err(), "the client closed it");
     };
+
     run(server, async {
         let mut link = Transport::dial(&host(None), &at(4506)).await.expect("a link");
         let large = Bytes::from(vec![7; NOISE_MESSAGE_BYTES_MAX]);
@@ -57,6 +59,7 @@ fn whole_messages_go_both_ways_in_order() {
             link.sender.send(message.clone()).await.expect("sent");
             assert_eq!(link.receiver.recv().await.expect("an echo"), message);
         }
+
         assert!(
             link.sender.send([large, Bytes::from_static(b"1")].concat().into()).await.is_err(),
             "too long"
@@ -74,10 +77,12 @@ fn masters_prove_who_they_are() {
         link.sender.send(Bytes::from_static(b"hello")).await.expect("sent");
         pending::<()>().await;
     };
+
     run(server, async {
         let transport = host(Some(MasterId(2)));
         let mut link = MeshTransport::dial(&transport, M1, &at(4510)).await.expect("a link");
         assert_eq!(link.receiver.recv().await.expect("a message"), "hello");
+
         let wrong = MeshTransport::dial(&transport, MasterId(3), &at(4510)).await;
         assert!(
             matches!(wrong.err(), Some(TransportError::Protocol { .. })),
@@ -95,20 +100,24 @@ fn a_subscriber_hears_everything_until_it_is_revoked() {
         while fanout.subscribers() == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+
         for number in 0..10 {
             fanout.publish(Bytes::from(vec![number]));
         }
+
         tokio::time::sleep(Duration::from_secs(1)).await;
         fanout.revoke(right);
         assert_eq!(fanout.subscribers(), 0);
         pending::<()>().await;
     };
+
     run(server, async move {
         let transport = host(None);
         assert!(
             transport.subscribe(&at(4505), Capability([2; 16])).await.is_err(),
             "an unknown capability"
         );
+
         let mut frames = transport.subscribe(&at(4505), right).await.expect("subscribed");
         assert!(
             transport.subscribe(&at(4505), right).await.is_err(),
@@ -117,6 +126,7 @@ fn a_subscriber_hears_everything_until_it_is_revoked() {
         for number in 0..10 {
             assert_eq!(frames.recv().await.expect("a frame"), vec![number]);
         }
+
         assert!(frames.recv().await.is_err(), "revoked");
     });
 }
@@ -130,12 +140,15 @@ fn a_subscriber_that_does_not_drain_is_cut_off() {
         while fanout.subscribers() == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+
         for _ in 0..1_000 {
             fanout.publish(Bytes::from_static(b"frame"));
         }
+
         assert_eq!(fanout.subscribers(), 0);
         pending::<()>().await;
     };
+
     run(server, async move {
         let mut frames = host(None).subscribe(&at(4505), right).await.expect("subscribed");
         let mut heard = 0;
@@ -152,6 +165,7 @@ fn dialling_into_a_partition_fails_in_time() {
         let mut listener = Transport::listen(&host(None), &any(4506)).await.expect("listens");
         while listener.accept().await.is_ok() {}
     };
+
     run(server, async {
         turmoil::partition("client", "server");
         let dialled = Transport::dial(&host(None), &at(4506)).await;
@@ -171,6 +185,7 @@ fn a_killed_machine_closes_every_connection() {
         for _ in 0..20 {
             links.push(listener.accept().await.expect("a link"));
         }
+
         let mut ends: futures::stream::FuturesUnordered<_> = links
             .iter_mut()
             .enumerate()
@@ -180,8 +195,10 @@ fn a_killed_machine_closes_every_connection() {
             assert!(is_closed);
             closed.push(at);
         }
+
         assert_eq!(closed.len(), 20);
     };
+
     run(server, async {
         let connections = Connections::default();
         let transport = SimTransport::new(None, connections.clone());
@@ -189,6 +206,7 @@ fn a_killed_machine_closes_every_connection() {
         for _ in 0..20 {
             links.push(Transport::dial(&transport, &at(4506)).await.expect("a link"));
         }
+
         connections.close_all();
         for link in &mut links {
             assert!(link.receiver.recv().await.is_err(), "its machine is gone");

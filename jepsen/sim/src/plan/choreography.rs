@@ -31,6 +31,7 @@ impl Draft {
                 self.push(at + Duration::from_millis(1), Act::Start(voter));
                 at += self.millis(250..500);
             }
+
             self.now += Duration::from_millis(3_200);
             self.push(self.now, Act::Mend(a, b));
         }
@@ -89,6 +90,7 @@ impl Draft {
             let ms = self.rng.random_range(-60_000..60_000);
             self.push(self.now, Act::StepClock(host, ms));
         }
+
         self.now += Duration::from_secs(2);
         let host = self.master();
         self.push(self.now, Act::Kill(host));
@@ -135,11 +137,13 @@ impl Draft {
                     vec![],
                 ),
             };
+
             self.push(self.now, Act::CopyDisk(copied));
             at_copy.into_iter().for_each(|act| self.push(self.now, act));
             self.now += Duration::from_secs(12);
             self.push(self.now, Act::Kill(copied));
             self.push(self.now, Act::PutBack(copied));
+
             // Long enough for an election: the master that goes away must not be the only one that
             // remembers.
             self.wait(1_500..2_000);
@@ -162,6 +166,7 @@ impl Draft {
             for other in [damaged, dying] {
                 self.push(self.now, Act::Cut(lagging, other));
             }
+
             self.wait(800..1_500);
             self.push(self.now, Act::PowerOff(damaged));
             self.push(self.now, damage(damaged));
@@ -169,9 +174,11 @@ impl Draft {
             for other in [damaged, dying] {
                 self.push(self.now, Act::Mend(lagging, other));
             }
+
             self.push(self.now, Act::Start(damaged));
             self.wait(2_000..3_500);
             self.push(self.now, Act::Start(dying));
+
             // It takes that long until it votes under its fresh id.
             self.now += Duration::from_secs(4);
         }

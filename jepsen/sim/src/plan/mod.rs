@@ -290,6 +290,7 @@ impl Plan {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(STREAM);
         let wall_skew_micros = shape.hosts().map(|host| (host, skew(&mut rng))).collect();
+
         let shape = shape.clone();
         let mut draft =
             Draft { rng, shape, now: Duration::ZERO, busy: BTreeMap::new(), steps: Vec::new() };
@@ -311,13 +312,16 @@ impl Plan {
             Nemesis::Files | Nemesis::Runs => draft.files(faults),
             Nemesis::Batches => draft.batches(faults),
         }
+
         let mut steps = draft.steps;
+
         // Stable: what happens at one moment happens as it was drawn, but for the classic plans,
         // whose seeds are kept.
         match nemesis {
             Nemesis::Classic => steps.sort(),
             _ => steps.sort_by_key(|step| step.at),
         }
+
         Self { steps, wall_skew_micros }
     }
 

@@ -147,6 +147,7 @@ impl Shape {
             Profile::Metro => rng.random_range(5..=25),
             Profile::Geo => rng.random_range(20..=110),
         };
+
         Self {
             masters,
             minions,
@@ -217,6 +218,7 @@ impl fmt::Display for Shape {
         if self.level < LEVEL {
             write!(f, ", from level {}", self.level)?;
         }
+
         for (is, what) in [
             (self.stranger, "a stranger"),
             (self.batches, "batches"),
@@ -232,6 +234,7 @@ impl fmt::Display for Shape {
                 write!(f, ", {what}")?;
             }
         }
+
         Ok(())
     }
 }
@@ -250,6 +253,7 @@ mod tests {
             shapes.iter().any(|shape| shape.minions >= 40)
                 && shapes.iter().any(|shape| shape.minions == 2)
         );
+
         let small = shapes.iter().filter(|shape| shape.masters <= 3 && shape.minions < 10).count();
         assert!(small > 200, "{small} of 400");
         assert_eq!(Shape::of(Nemesis::Wide, 9), Shape::of(Nemesis::Wide, 9));

@@ -66,6 +66,7 @@ fn follow(plan: &Plan) -> Vec<Duration> {
             | Act::Remove(_) => {}
         }
     }
+
     assert!(
         down.is_empty() && broken.is_empty() && failing.is_empty(),
         "everything is mended at the end"
@@ -81,6 +82,7 @@ fn one_master_is_down_at_a_time_but_for_one_power_cut() {
         let crowded = follow(&classic);
         assert_eq!(crowded.len(), 2, "seed {seed}: the second and third master of the power cut");
         assert_eq!(crowded[0], crowded[1], "seed {seed}: at one moment");
+
         for nemesis in [Nemesis::Wide, Nemesis::Full] {
             let crowded = follow(&plan(nemesis, seed, 20));
             assert_eq!(
@@ -90,6 +92,7 @@ fn one_master_is_down_at_a_time_but_for_one_power_cut() {
             );
             assert!(crowded.iter().all(|at| *at == crowded[0]), "seed {seed}: at one moment");
         }
+
         for nemesis in [
             Nemesis::Power,
             Nemesis::Minions,
@@ -117,6 +120,7 @@ fn every_kind_of_fault_comes_up() {
         }
         kinds
     };
+
     assert_eq!(kinds(Nemesis::Classic).len(), 7, "{:?}", kinds(Nemesis::Classic));
     assert_eq!(kinds(Nemesis::Wide).len(), 21, "{:?}", kinds(Nemesis::Wide));
     assert_eq!(kinds(Nemesis::Full).len(), 24, "{:?}", kinds(Nemesis::Full));
@@ -133,6 +137,7 @@ fn an_upgrade_reaches_every_master_and_comes_where_versions_are_old() {
             .iter()
             .filter_map(|step| if let Act::Upgrade(host) = step.act { Some(host) } else { None })
             .collect();
+
         if shape.level == saltern_wire::level::LEVEL {
             new += 1;
             assert!(upgraded.is_empty(), "seed {seed}");
@@ -141,5 +146,6 @@ fn an_upgrade_reaches_every_master_and_comes_where_versions_are_old() {
             assert_eq!(upgraded, shape.masters().collect(), "seed {seed}");
         }
     }
+
     assert!(old > 50 && new > 50, "{old} of 200 begin with old versions");
 }

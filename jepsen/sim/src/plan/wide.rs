@@ -65,6 +65,7 @@ impl Draft {
     pub(super) fn partition(&mut self) {
         let all: Vec<Host> = self.shape.masters().collect();
         let middle = self.rng.random_range(0..all.len());
+
         let kind = self.rng.random_range(0..3_u8);
         let one_way = self.rng.random_bool(0.25);
         let end = self.now + self.millis(500..5_000);
@@ -78,10 +79,12 @@ impl Draft {
                     // A bridge: only one hears both sides.
                     _ => i != middle && j != middle && (i < middle) != (j < middle),
                 };
+
                 let subject = Subject::Link(*a.min(b), *a.max(b));
                 if !cut || self.busy.get(&subject).is_some_and(|busy| *busy > self.now) {
                     continue;
                 }
+
                 self.busy.insert(subject, end + Duration::from_millis(1));
                 self.push(
                     self.now,
@@ -126,6 +129,7 @@ impl Draft {
         let refusal =
             if self.rng.random_bool(0.5) { Act::FailDisk(host) } else { Act::FillDisk(host) };
         self.push(begin, refusal);
+
         // Had it nothing to write, it did not notice.
         self.push(begin + Duration::from_millis(900), Act::Kill(host));
         self.push(begin + Duration::from_millis(1_000), Act::Start(host));

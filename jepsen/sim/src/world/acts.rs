@@ -36,6 +36,7 @@ impl World {
     pub(crate) fn act(&mut self, act: Act) -> Result<(), RunError> {
         tracing::info!(at = ?self.now(), %act, "a fault");
         self.history.note("nemesis", Op::Fault { fault: act.to_string() }, 0, self.now());
+
         match act {
             Act::Kill(host) => self.kill(host)?,
             Act::PowerOff(host) => self.power_off(host),
@@ -94,6 +95,7 @@ impl World {
                     .for_each(|master| master.level.set(LEVEL));
             }
         }
+
         Ok(())
     }
 
@@ -113,14 +115,17 @@ impl World {
                 other => self.act(other)?,
             }
         }
+
         for at in 0..self.masters.len() {
             let fate = self.masters[at].fate.borrow_mut().take();
             if let Some(fate) = fate {
                 self.bury(at, &fate)?;
             }
         }
+
         self.kill_voter()?;
         self.trigger();
+
         let fresh = self.serve_rejoins.poll(now, &self.masters);
         if let Some(fresh) = fresh {
             let master = Rc::clone(&self.masters[fresh.at]);
@@ -131,6 +136,7 @@ impl World {
             self.down.insert(master.host);
             self.start(master.host);
         }
+
         self.joining.poll(now, &self.masters);
         Ok(())
     }
@@ -141,10 +147,12 @@ impl World {
         tracing::info!(host = %master.host, %fate, "a master ended by itself");
         let tampered = self.tampered.remove(&master.host);
         self.down.insert(master.host);
+
         // The kernel closes what the process had open.
         master.switch.borrow().turn_off();
         self.step()?;
         self.crash(master.host);
+
         match fate {
             Fate::Removed(_) if self.leaving.contains(&master.host) => self.ask_to_join(at),
             Fate::Failed(_) | Fate::Removed(_) if tampered => {
@@ -156,6 +164,7 @@ impl World {
                 return Err(RunError::Software { seed: self.seed, at: self.now(), cause });
             }
         }
+
         Ok(())
     }
 
@@ -226,6 +235,7 @@ impl World {
             self.voter = None;
             return Ok(());
         }
+
         let term_of = |master: &Rc<Master>| {
             let state = master.open.borrow().as_ref()?.1.group().leader_state();
             (state.leader.is_none() && !state.is_self).then_some(state.term)
@@ -233,15 +243,18 @@ impl World {
         let Some(term) = self.master(host).and_then(|(_, master)| term_of(&master)) else {
             return Ok(());
         };
+
         let risen = self.voted.insert(host, term).is_some_and(|before| term > before);
         if !risen {
             return Ok(());
         }
+
         // After its restart the voter hears the old leader first, and the candidate that it voted
         // for a while later.
         let leader = self.leader();
         self.kill(host)?;
         self.later(1, Act::Start(host));
+
         for other in self.shape.masters().filter(|other| *other != host && Some(*other) != leader) {
             let a = host.min(other);
             let b = host.max(other);
@@ -250,6 +263,7 @@ impl World {
                 self.later(VOTE_AWAY_MS, Act::Mend(a, b));
             }
         }
+
         Ok(())
     }
 
@@ -300,6 +314,7 @@ impl World {
         if !self.is_whole() || !self.can_spare(master.id.get()) {
             return Ok(());
         }
+
         if rots {
             let back = self.rng.random_range(0..ROT_BACK_MAX);
             if master.rot(back) {
@@ -307,9 +322,11 @@ impl World {
             }
             return Ok(());
         }
+
         master
             .wipe()
             .map_err(|error| RunError::Setup { seed: self.seed, cause: error.to_string() })?;
+
         // As `saltern-master run` does: a master whose data directory holds its credentials and
         // nothing else takes no part.
         if planted::is(Planted::ReusedNodeId) { Ok(()) } else { self.ask_for_fresh_id(at) }
@@ -334,6 +351,7 @@ impl World {
         if !self.lost.is_empty() || !self.tampered.is_empty() {
             return false;
         }
+
         let ids: BTreeSet<_> = self.masters.iter().map(|master| master.id.get()).collect();
         let newest = self.masters.iter().filter_map(|master| {
             let open = master.open.borrow();
@@ -348,10 +366,12 @@ impl World {
                     .map(|master| master.id)
                     .collect()
             };
+
             let group = consensus.group().leader_state();
             let members: BTreeSet<_> = group.voters.union(&group.learners).copied().collect();
             Some((consensus.revision(), listed == ids && members == ids))
         });
+
         // When every master is down there is none to ask; what the cluster was before counts.
         newest.max().is_none_or(|(_, whole)| whole)
     }
@@ -402,13 +422,16 @@ impl World {
         if !self.down.insert(host) {
             return Ok(());
         }
+
         for master in self.masters.iter().filter(|master| master.host == host) {
             master.let_go();
             master.switch.borrow().turn_off();
         }
+
         for minion in self.minions.iter().filter(|minion| minion.host == host) {
             minion.switch.borrow().turn_off();
         }
+
         self.step()?;
         self.tampered.remove(&host);
         self.crash(host);
@@ -420,9 +443,11 @@ impl World {
         if !self.down.insert(host) {
             return;
         }
+
         for other in self.shape.hosts().filter(|other| *other != host) {
             self.sim.partition(host.name(), other.name());
         }
+
         self.tampered.remove(&host);
         self.crash(host);
         let now = self.now();
@@ -434,6 +459,7 @@ impl World {
             .iter()
             .filter(|minion| minion.host == host)
             .for_each(|minion| minion.power_off(now));
+
         for other in self.shape.hosts().filter(|other| *other != host) {
             self.sim.repair(host.name(), other.name());
             if let Some(fault) = self.links.get(&(host.min(other), host.max(other))) {
@@ -444,10 +470,12 @@ impl World {
 
     fn crash(&mut self, host: Host) {
         self.crashed = self.now();
+
         // What the world holds of the boot goes first, or it would outlive its machine.
         for master in self.masters.iter().filter(|master| master.host == host) {
             master.let_go();
         }
+
         self.sim.crash(host.name());
         let torn = self.shape.torn;
         let rng = &mut self.rng;
@@ -455,6 +483,7 @@ impl World {
         for master in self.masters.iter().filter(|master| master.host == host) {
             master.crash(&mut keep);
         }
+
         self.minions
             .iter()
             .filter(|minion| minion.host == host)

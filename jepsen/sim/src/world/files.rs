@@ -34,6 +34,7 @@ impl World {
         if self.pusher.is_none() {
             return Ok(());
         }
+
         let is_clean = |world: &Self| world.masters.iter().all(|master| is_cleaned_up(master));
         let clean =
             !self.seed.is_multiple_of(CLEAN_UP_EVERY) || self.until(CLEAN_UP_MAX, is_clean)?;
@@ -43,12 +44,14 @@ impl World {
         let settled = self.until(SETTLING_MAX, is_settled)?;
         let Some(pusher) = &mut self.pusher else { return Ok(()) };
         pusher.read_all(&self.masters);
+
         for (holds, cause) in [
             (clean, "a master keeps revisions that are not usable"),
             (settled, "a master does not catch up"),
         ] {
             pusher.found.extend((!holds).then(|| Violation::Files(cause.into())));
         }
+
         Ok(())
     }
 }

@@ -141,6 +141,7 @@ pub fn run(options: Options) -> Result<Run, RunError> {
     world.begin("quiet");
     world.pass(QUIET)?;
     world.begin("faults");
+
     let start = world.now();
     for step in &plan.steps {
         world.pass((start + step.at).saturating_sub(world.now()))?;
@@ -150,6 +151,7 @@ pub fn run(options: Options) -> Result<Run, RunError> {
             return Ok(world.judge(false));
         }
     }
+
     world.begin("healed");
     world.need("the end of every fault", |world| {
         world.pending.is_empty() && world.down.is_empty() && world.trigger.is_none()
@@ -237,6 +239,7 @@ impl World {
             .map(|host| Master::new(host, skew(&host), common.clone()).map(Rc::new))
             .collect::<Result<Vec<_>, _>>()
             .map_err(setup)?;
+
         let fingerprint = masters[0].bootstrap().map_err(setup)?;
         let minions = shape
             .minions()
@@ -248,10 +251,12 @@ impl World {
             let software = Rc::clone(master);
             sim.host(master.host.name(), move || Rc::clone(&software).run());
         }
+
         for minion in &minions {
             let software = Rc::clone(minion);
             sim.host(minion.host.name(), move || Rc::clone(&software).run());
         }
+
         let stream = |number: u64| {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             rng.set_stream(STREAM + number);
@@ -262,6 +267,7 @@ impl World {
             .iter()
             .map(|minion| (minion.id.clone(), Some(minion.host) != rejected))
             .collect();
+
         let batches = shape.batches;
         let doubled = shape.doubled;
         let load = Load {
@@ -271,6 +277,7 @@ impl World {
             doubled,
             runs: shape.runs,
         };
+
         let operators = (1..=usize::from(shape.operators)).map(|number| {
             let keys = std::mem::take(&mut keys);
             Operator::new(number, stream(number as u64), keys, load.clone(), history.clone())
@@ -281,6 +288,7 @@ impl World {
         let pusher = shape.pushes.then(|| Pusher::new(stream(110), history.clone()));
         let names = shape.masters().map(Host::name).collect();
         history.note("simulation", Op::Begin { masters: names }, 0, Duration::ZERO);
+
         Ok(Self {
             seed,
             shape,
@@ -345,6 +353,7 @@ impl World {
         for operator in &mut self.operators {
             operator.poll(now, &self.masters, self.submitting);
         }
+
         if let Some(miner) = &mut self.miner
             && let Some((minion, mined)) = miner.poll(now, &self.masters, self.submitting)
         {
@@ -353,6 +362,7 @@ impl World {
         if let Some(pusher) = &mut self.pusher {
             pusher.poll(now, &self.masters, self.submitting);
         }
+
         self.publish_trees();
         self.watch_leader();
         let calm = self.down.is_empty() && now >= self.crashed + CALM_AFTER;
@@ -362,6 +372,7 @@ impl World {
             self.settled = now;
             self.masters.iter().for_each(|master| master.engine.settle_names());
         }
+
         Ok(())
     }
 
@@ -403,6 +414,7 @@ impl World {
         if self.until(within, done)? {
             return Ok(());
         }
+
         let Self { pending, down, lost, leaving, tampered, links, .. } = self;
         tracing::error!(
             what,
@@ -415,6 +427,7 @@ impl World {
             errands = !self.joining.is_idle(),
             "stuck"
         );
+
         Err(RunError::Stuck { seed, what, within })
     }
 
@@ -441,10 +454,12 @@ impl World {
         for at in 1..self.masters.len() {
             self.join(at)?;
         }
+
         self.need("the activity of every master", Self::is_complete)?;
         self.need("the acceptance of every minion", |world| {
             world.operators.iter().all(Operator::is_idle)
         })?;
+
         self.need("every minion's attachment", |world| {
             world
                 .minions
@@ -492,6 +507,7 @@ impl World {
         let Some((requests, consensus)) = first else {
             return Err(setup("the first master is gone".into()));
         };
+
         let request = RequestId::from_bytes(request);
         let mut ticket = requests.ask(Ask::Token { request });
         let end = self.now() + FORMING_MAX;
@@ -516,6 +532,7 @@ impl World {
                 None => self.advance()?,
             }
         };
+
         let pinned = consensus.tables().ca().map(|ca| ca.public_key.fingerprint());
         let pinned = pinned.ok_or_else(|| setup("the first master knows no CA".into()))?;
         let credentials = bootstrap::accept(&config, identity, *grant, pinned).map_err(setup)?;
@@ -536,6 +553,7 @@ impl World {
                     .filter(|master| master.state == MasterState::Active)
                     .count()
             });
+
             let members = consensus.group().leader_state();
             let voters_wanted = self.masters.len().min(VOTERS_MAX);
             active == self.masters.len()
@@ -551,7 +569,9 @@ impl World {
             if !consensus.group().leading().is_self {
                 continue;
             }
+
             let state = consensus.group().leader_state();
+
             // A deposed leader that has not heard of it yet does not count.
             if state.is_self && self.newest_term < state.term {
                 self.newest_term = state.term;
@@ -596,6 +616,7 @@ impl World {
             else {
                 continue;
             };
+
             read_all(consensus.tables(), &name, self.now(), &self.history).map_err(|error| {
                 RunError::Read { seed: self.seed, master: name, cause: error.to_string() }
             })?;

@@ -72,6 +72,7 @@ impl World {
         {
             return;
         }
+
         let Some(term) = self
             .masters
             .iter()
@@ -81,6 +82,7 @@ impl World {
         else {
             return;
         };
+
         for other in self.shape.masters().filter(|other| *other != leader) {
             self.cut(
                 leader.min(other),
@@ -88,6 +90,7 @@ impl World {
                 Act::Cut(leader.min(other), leader.max(other)),
             );
         }
+
         self.trigger = Some(Trigger { leader, term, seen: None, until: self.now() + PATIENCE });
     }
 
@@ -97,6 +100,7 @@ impl World {
         if self.now() >= trigger.until {
             return self.give_up(trigger);
         }
+
         match trigger.seen {
             None => self.watch_votes(trigger),
             Some((candidate, voter)) => self.strike(trigger, candidate, voter),
@@ -112,6 +116,7 @@ impl World {
             .filter(|master| seen(master).is_some_and(|seen| seen.term > trigger.term))
             .map(|master| master.host)
             .collect();
+
         let led = others
             .iter()
             .any(|m| seen(m).is_some_and(|seen| seen.term > trigger.term && seen.knows_leader));
@@ -142,6 +147,7 @@ impl World {
         if votes.knows_leader && votes.term > trigger.term {
             return self.give_up(trigger);
         }
+
         let a = candidate.min(voter);
         let b = candidate.max(voter);
         if votes.term > trigger.term && !self.links.contains_key(&(a, b)) {
@@ -150,6 +156,7 @@ impl World {
         if !stands.leads {
             return;
         }
+
         self.mend(a, b);
         self.cut(a, b, Act::Cut(a, b));
         self.power_off(voter);

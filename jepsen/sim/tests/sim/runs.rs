@@ -32,6 +32,7 @@ fn a_run_that_mixes_revisions_is_noticed() {
             runs::write(&MemoryRepository::default(), tree, "1").expect("written"),
         )]
     };
+
     let named =
         Revisions { files: first(TreeKind::Files).into(), pillar: first(TreeKind::Pillar).into() };
     let judge = |last: &str| {
@@ -41,6 +42,7 @@ fn a_run_that_mixes_revisions_is_noticed() {
             &serde_json::json!({"file_|-second_|-/out_|-managed": {"changes": {"diff": diff}}}),
         )
     };
+
     assert_eq!(judge("files=1 pillar=1"), Ok(()));
     for (last, says) in
         [("files=2 pillar=1", "files 2"), ("files=1 pillar=3", "pillar 3"), ("", "not whole")]

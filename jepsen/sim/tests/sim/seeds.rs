@@ -40,6 +40,7 @@ fn all_good(outcomes: &[Outcome]) {
         outcomes.len(),
         broken.join("\n")
     );
+
     assert!(
         outcomes.iter().all(|outcome| outcome.operations > 20),
         "a run without operations shows nothing"
@@ -58,6 +59,7 @@ fn twenty_fresh_seeds_keep_every_promise() {
     let drawn = RandomState::new().hash_one(std::process::id());
     let first = drawn >> 16;
     println!("{count} seeds from {first} on");
+
     let outcomes = run_all(&full(first, count), |_| ());
     for outcome in &outcomes {
         if seeds::keep(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../seeds.txt"), outcome)
@@ -66,6 +68,7 @@ fn twenty_fresh_seeds_keep_every_promise() {
             println!("kept in jepsen/seeds.txt: {}", outcome.options);
         }
     }
+
     all_good(&outcomes);
 }
 

@@ -103,6 +103,7 @@ impl Commits {
             &author.push(&linked, None).await?,
             too_much,
         );
+
         self.serve_remote(&linked).await?;
         expect(
             UPDATE,
@@ -110,10 +111,12 @@ impl Commits {
             &update(world, too_much).await?,
             too_much,
         );
+
         self.git(&["update-ref", "-d", "refs/heads/fetched"], Stdio::null()).await?;
 
         let mut bomb = linked;
         bomb.deltas = vec![bomb.deltas[0].clone(); 40];
+
         expect(
             GIT_PUSH,
             "a pack that expands to gigabytes",
@@ -135,6 +138,7 @@ impl Commits {
             &author.upload(&modes, None).await?,
             "list of modes is longer",
         );
+
         Ok(())
     }
 
@@ -168,6 +172,7 @@ impl Commits {
             expect(UPLOAD, "the largest tree, uploaded", &uploaded, "\"changed\":true");
             previous = Some(objects.commit()?.id()?);
         }
+
         for route in ["diff", "list"] {
             let (of_ada, of_bob) = tokio::try_join!(ada.get(route), bob.get(route))?;
             for answer in [of_ada, of_bob] {
@@ -176,6 +181,7 @@ impl Commits {
         }
 
         self.serve_remote(&first).await?;
+
         // The webhook answers with an empty body, and then fetches.
         let refusal = ada.post("/git/update", "application/json", b"{}").await?;
         expect(
@@ -184,6 +190,7 @@ impl Commits {
             if refusal.is_empty() { "accepted" } else { &refusal },
             "accepted",
         );
+
         self.watch_copies("largest", "", PATH_BYTES - "000/".len())?;
         for environment in ["fetched", "watched"] {
             expect(
@@ -193,6 +200,7 @@ impl Commits {
                 "arrived",
             );
         }
+
         self.watch("harmless")
     }
 
@@ -205,6 +213,7 @@ impl Commits {
         git.args(arguments)
             .env("GIT_DIR", self.path("remote.git"))
             .env("GIT_CONFIG_GLOBAL", "/dev/null");
+
         let output = git
             .stdin(input)
             .stdout(Stdio::null())
@@ -244,6 +253,7 @@ impl Commits {
             fs::write(original.join(numbered('f', number, name_bytes)), number.to_string())?;
             fs::create_dir(original.join(numbered('d', number, name_bytes)))?;
         }
+
         for copy in 1..TREE_FILES_MAX / 251 {
             symlink("000", top.join(format!("{copy:03}")))?;
         }
@@ -367,6 +377,7 @@ impl Author {
             objects.plain.len(),
             objects.top()?
         );
+
         route.extend(objects.modes.map(|id| format!("&modes={id}")));
         route.extend(replaces.map(|id| format!("&replaces={id}")));
         self.post(&route, "application/octet-stream", &body).await
@@ -405,6 +416,7 @@ impl Author {
         let mut curl = Command::new("curl");
         curl.args(["-sS", "--noproxy", "*", "--oauth2-bearer", &self.token, "--cacert"])
             .arg(&self.ca_file);
+
         if let Some((media_type, file)) = body {
             curl.args([
                 "-H",
@@ -413,6 +425,7 @@ impl Author {
                 &format!("@{}", file.display()),
             ]);
         }
+
         curl.arg(format!("{}{route}", self.server));
 
         let mut answer = String::new();
@@ -425,6 +438,7 @@ impl Author {
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
+
         Ok(answer)
     }
 }
@@ -459,6 +473,7 @@ impl Objects {
                 id = ObjectId::of(ObjectKind::Tree, &[&first[..], &base[..]].concat())?;
                 objects.deltas.push((base_id, prepending_delta(&first, base.len())));
             }
+
             let name = numbered('z', number, 5);
             let target = objects.add(ObjectKind::Blob, format!("{name}/absent").into_bytes())?;
             links.push(entry(LINK, &numbered('a', number, 5), target));
@@ -504,10 +519,12 @@ impl Objects {
         for number in 0..TREE_FILES_MAX {
             entries.push(entry(DIRECTORY, &numbered('d', number, PATH_BYTES), empty));
         }
+
         for number in 1..TREE_FILES_MAX {
             let content = objects.add(ObjectKind::Blob, number.to_string().into_bytes())?;
             entries.push(entry(mode, &numbered('f', number, PATH_BYTES), content));
         }
+
         entries.push(entry(mode, MARKER, objects.add(ObjectKind::Blob, b"arrived".to_vec())?));
 
         objects.add(ObjectKind::Tree, entries.concat())?;
@@ -552,6 +569,7 @@ impl Objects {
             };
             append(kind, &[], content)?;
         }
+
         for (base, delta) in &self.deltas {
             append(7, &base.0, delta)?;
         }
@@ -580,6 +598,7 @@ fn prepending_delta(prefix: &[u8], base_bytes: usize) -> Vec<u8> {
     let mut delta = [number_bytes(base_bytes), number_bytes(prefix.len() + base_bytes)].concat();
     delta.push(prefix.len() as u8);
     delta.extend_from_slice(prefix);
+
     for offset in (0..base_bytes).step_by(COPY_BYTES_MAX) {
         // A copy with four bytes of offset and three of length.
         delta.push(0xff);

@@ -105,9 +105,11 @@ pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
         master_data_bytes_max: Some(MASTER_DATA_BYTES_MAX),
         ..Wish::default()
     };
+
     let mut world = World::of(wish).await?;
     let ca = world.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
     let testbed = Testbed::new(&world.cluster.fleet, ca);
+
     let rogues = enrolled(&mut world, &testbed, 1).await?;
     let speaker = Speaker::new(&testbed)?;
     let login =
@@ -186,6 +188,7 @@ impl Attack<'_> {
             429 | 503 => Verdict::Late,
             _ => Verdict::Failed,
         };
+
         self.note(
             attempt,
             verdict,
@@ -219,6 +222,7 @@ impl Attack<'_> {
             Err(CallError::Busy { .. } | CallError::Unknown | CallError::NoQuorum) => Verdict::Late,
             Err(CallError::NotAccepted) => Verdict::Failed,
         };
+
         let refusal = answer.as_ref().err().map(ToString::to_string).unwrap_or_default();
         self.note(Attempt { input, entrance, what: what.into(), expected }, verdict, &refusal);
         Ok(())
@@ -231,6 +235,7 @@ impl Report {
         let mut faults: Vec<String> =
             self.dead.iter().map(|dead| format!("a process ended: {dead}")).collect();
         faults.extend(self.error.clone());
+
         if self.jobs.asked == 0 || self.jobs.completed < self.jobs.asked {
             faults.push(format!(
                 "{} of {} jobs completed: {:?}",
@@ -257,6 +262,7 @@ impl Report {
                 }
             }
         }
+
         faults
     }
 }
@@ -274,6 +280,7 @@ impl fmt::Display for Report {
             count(Verdict::Refused),
             count(Verdict::Late),
         )?;
+
         for (number, peak_kib) in (1..).zip(&self.peaks_kib) {
             writeln!(
                 f,
@@ -282,6 +289,7 @@ impl fmt::Display for Report {
                 MASTER_DATA_BYTES_MAX >> 20
             )?;
         }
+
         let fleet::Jobs { asked, completed, slowest_ms, .. } = &self.jobs;
         writeln!(
             f,

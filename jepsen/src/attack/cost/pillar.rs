@@ -34,6 +34,7 @@ pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
         what: WHAT.into(),
         expected: Verdict::Accepted,
     };
+
     let job = jobs::job(TargetKind::Compound, "minion-1 or I@first:row:none", "test.ping", &[]);
     attack.request(attempt("POST /v1/jobs"), "", "", &serde_json::to_string(&job)?).await?;
     attack.request(attempt("GET /v1/minions/{id}/pillar"), "rogue-0", "", "").await?;
@@ -73,6 +74,7 @@ async fn ask_as_minion(attack: &Attack<'_>, number: usize) -> anyhow::Result<()>
         {
             continue;
         }
+
         if let Ok(Answer::Pillar(part)) = &answer {
             ensure!(
                 part.len > PILLAR_BYTES_MAX as u64 * 8 / 10,
@@ -80,7 +82,9 @@ async fn ask_as_minion(attack: &Attack<'_>, number: usize) -> anyhow::Result<()>
                 part.len
             );
         }
+
         return attack.note_call(Input::Pillar, &call, WHAT, Verdict::Accepted, &answer);
     }
+
     anyhow::bail!("the pillar of rogue-{number} was not rendered")
 }

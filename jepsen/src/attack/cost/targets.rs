@@ -61,6 +61,7 @@ pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
     let query = format!("kind=compound&function=f&target={}", escaped(&largest.expression));
     let flood = (0..FLOOD)
         .map(|_| get(attack, "GET /v1/mine", "a flood of the largest target", Accepted, &query));
+
     // A master may drop some connections of a flood. If it has ended, the report says so.
     let answered = join_all(flood).await.iter().filter(|sent| sent.is_ok()).count();
     ensure!(answered > FLOOD / 2, "only {answered} of {FLOOD} requests of the flood were answered");
@@ -93,6 +94,7 @@ async fn send_target(
         get(attack, "GET /v1/mine", what, expected, &query).await?;
         get(attack, "GET /ui/run", what, expected, &query).await?;
     }
+
     Ok(())
 }
 
@@ -110,6 +112,7 @@ async fn send_stored(attack: &Attack<'_>, slow_word: &str) -> anyhow::Result<()>
             Accepted,
         ),
     ];
+
     for (counter, (what, readers, when_stored, when_read)) in (1..).zip(cases) {
         let function = format!("stored-{counter}");
         let value = Some(restrict(Value::Null, &readers));
@@ -122,6 +125,7 @@ async fn send_stored(attack: &Attack<'_>, slow_word: &str) -> anyhow::Result<()>
         call(attack, what, when_read, Call::MineGet { target: Target::glob("*"), function })
             .await?;
     }
+
     Ok(())
 }
 
@@ -143,6 +147,7 @@ async fn send_globs(attack: &Attack<'_>) -> anyhow::Result<()> {
             get(attack, entrance, what, expected, &format!("{parameter}={}", escaped(glob)))
                 .await?;
         }
+
         for entrance in ["POST /v1/keys/accept", "POST /v1/keys/reject", "POST /v1/keys/delete"] {
             post(attack, entrance, what, expected, &json!({"select": {"glob": glob}}).to_string())
                 .await?;
@@ -185,6 +190,7 @@ async fn send_grants(attack: &Attack<'_>) -> anyhow::Result<()> {
     };
     let most = (1..=PATTERNS_MAX).take_while(|count| grant(*count).check().is_ok()).count();
     ensure!(most > 0, "no large pattern of an argument is accepted");
+
     for (what, calls, expected) in [
         ("the largest patterns of arguments", vec![call(most)], Accepted),
         ("too many of them", vec![call(PATTERNS_MAX); PATTERNS_MAX], Refused),
@@ -193,6 +199,7 @@ async fn send_grants(attack: &Attack<'_>) -> anyhow::Result<()> {
         let token = json!({"name": name, "role": "operator", "targets": ["*"], "calls": calls, "ttl_ms": 60_000});
         post(attack, "POST /v1/tokens", what, expected, &token.to_string()).await?;
     }
+
     Ok(())
 }
 

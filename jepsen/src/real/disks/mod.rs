@@ -72,11 +72,13 @@ impl Disks {
             let disk = Disk { image: dir.join("disks").join(format!("{name}.img")), at };
             File::create(&disk.image).and_then(|file| file.set_len(DISK_BYTES)).map_err(absent)?;
             disk.format().and_then(|()| disk.mount()).map_err(PowerError::Absent)?;
+
             // A new data directory is empty and its owner's.
             fs::remove_dir(disk.at.join("lost+found")).map_err(absent)?;
             fs::set_permissions(&disk.at, fs::Permissions::from_mode(0o700)).map_err(absent)?;
             disks.insert(member, disk);
         }
+
         Ok(Self(disks))
     }
 

@@ -48,11 +48,13 @@ impl Nemesis for Nats {
             .filter(|number| *number != cut)
             .chain(testbed.net.others())
             .collect();
+
         // The pause first: what is written from here on is not known to the one who sleeps.
         self.asleep = testbed.freeze(paused).await?;
         self.paused = Some(paused);
         tokio::time::sleep(STEP).await;
         apply(testbed, &Grudge::apart(&[cut], &rest))?;
+
         // With three of five gone there is no majority.
         testbed.apart.mark(0..testbed.masters());
         tokio::time::sleep(STEP).await;
@@ -61,9 +63,11 @@ impl Nemesis for Nats {
         } else {
             testbed.kill(leader);
         }
+
         self.struck = Some(leader);
         let power = testbed.disks.is_some();
         let names = testbed.names(&drawn);
+
         let word = if power { "lost its power" } else { "was killed" };
         let words = format!(
             "nats: {} is paused, {} is cut off, {}, who led, {word}",
@@ -71,6 +75,7 @@ impl Nemesis for Nats {
             testbed.name(cut),
             testbed.name(leader)
         );
+
         Ok(Made::new(words, names))
     }
 
@@ -85,10 +90,12 @@ impl Nemesis for Nats {
         if let Some(paused) = self.paused.take() {
             testbed.thaw(paused);
         }
+
         tokio::time::sleep(STEP).await;
         if let Some(struck) = self.struck.take() {
             testbed.start_member(Member::Master(struck))?;
         }
+
         tokio::time::sleep(STEP).await;
         Ok(testbed.net.heal()?)
     }
@@ -124,6 +131,7 @@ impl Nemesis for Etcd {
         testbed.harm();
         let removed = remove(testbed, gone).await?;
         self.gone = Some(gone);
+
         // One who joins takes a while to vote: the leader dies in the middle of it.
         join_anew(testbed, gone).await?;
         let killed = testbed.kill(leader);

@@ -97,6 +97,7 @@ impl Nemesis for Clock {
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         let (word, turn) = TURNS[self.next % TURNS.len()];
+
         // The leader's clock, which stamps, every other time; a minority of clocks at the most.
         let with_leader = self.next.is_multiple_of(2);
         let count = 1 + testbed.pick(0..(testbed.masters() - 1) / 2);
@@ -106,12 +107,14 @@ impl Nemesis for Clock {
         for number in &self.turned {
             set(&testbed.cluster.fleet.masters[*number].dir, turn)?;
         }
+
         let names = testbed.names(&self.turned);
         Ok(Made::new(format!("clock {word}: {names:?}"), names))
     }
 
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some(victim) = self.turned.first().copied() else { return Ok(None) };
+
         // A master that changes a setting says so in its log.
         let mut client = testbed.cluster.client(victim);
         let value = testbed.pick(0..1_000) + 300;
@@ -119,6 +122,7 @@ impl Nemesis for Clock {
         if written.is_err() {
             return Ok(None);
         }
+
         let process = testbed.cluster.fleet.masters[victim].process.as_ref().context("it runs")?;
         let said = process.said();
         let Some(told) = said
@@ -129,6 +133,7 @@ impl Nemesis for Clock {
         else {
             return Ok(None);
         };
+
         let now = cast::saturating::<i64>(self.clock.wall_unix_micros() / 1_000_000);
         let off = told - now;
         let name = testbed.name(victim);
@@ -154,6 +159,7 @@ fn seconds_of(line: &str) -> Option<i64> {
     let hour = number(11, 13)?;
     let minute = number(14, 16)?;
     let second = number(17, 19)?;
+
     // Days from civil, <https://howardhinnant.github.io/date_algorithms.html#days_from_civil>.
     let shifted = if month <= 2 { year - 1 } else { year };
     let era = shifted.div_euclid(400);

@@ -83,6 +83,7 @@ impl Harm {
                 return Ok(Some("every byte of the durable mark is another one".into()));
             }
         };
+
         let Some(path) = path else { return Ok(None) };
         let name = path.strip_prefix(data).unwrap_or(&path).display().to_string();
         let length = fs::metadata(&path)?.len();
@@ -94,7 +95,9 @@ impl Harm {
             fs::File::options().write(true).open(&path)?.set_len(kept)?;
             return Ok(Some(format!("{name} was cut from {length} to {kept} bytes")));
         }
+
         let mut bytes = fs::read(&path)?;
+
         // In the first two thirds: behind them may be nothing that the master reads.
         let place = usize::try_from(length)? * rng.random_range(50..650) / 1_000;
         bytes[place] ^= 1 << rng.random_range(0..8);
@@ -132,12 +135,14 @@ impl Nemesis for Corrupt {
         if self.next == 0 {
             self.next = testbed.pick(0..self.harms.len());
         }
+
         let with_leader = self.next.is_multiple_of(2);
         let number = testbed.draw(1, with_leader).await[0];
         testbed.kill(number);
         let data = testbed.cluster.fleet.masters[number].data();
         let mut done = Vec::new();
         let mut checked = Checked::default();
+
         // A snapshot may not have been made yet, a table not have been written out; and what was
         // hit may be never read, like a byte behind the last record of a file. Then something else
         // is harmed as well, until there is something to find.
@@ -149,12 +154,14 @@ impl Nemesis for Corrupt {
             else {
                 continue;
             };
+
             done.push(words);
             checked = check(testbed, number)?;
             if checked.found {
                 break;
             }
         }
+
         ensure!(!done.is_empty(), "there is nothing on the disk of {}", testbed.name(number));
         let done = done.join("; ");
         let name = testbed.name(number);
@@ -175,6 +182,7 @@ impl Nemesis for Corrupt {
             // what.
             return testbed.start(number);
         }
+
         testbed.start(number)?;
         rejoin(testbed, number, &checked, &done).await
     }
@@ -247,10 +255,12 @@ pub(super) async fn rejoin(
             let op = Op::RanCorrupt { master: name.clone(), cause };
             testbed.site.record("nemesis", op, Outcome::Done(0), begun);
         }
+
         // What is wrong may be in a file that it has not read yet: a snapshot that it does not
         // need. It stops when it does; now it is made new all the same.
         testbed.kill(number);
     }
+
     testbed.cluster.fleet.masters[number].process = None;
     let end = testbed.site.now() + UP_TIMEOUT;
     loop {
@@ -261,6 +271,7 @@ pub(super) async fn rejoin(
         ensure!(testbed.site.now() < end, "{name} does not rejoin: {}", said(&rejoined));
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
+
     testbed.start(number)?;
     testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
     testbed.wait_for_voters().await
@@ -275,6 +286,7 @@ fn newest(dir: &Path, ending: &str) -> anyhow::Result<Option<PathBuf>> {
             found.push(entry.path());
         }
     }
+
     found.sort();
     Ok(found.pop())
 }
@@ -290,6 +302,7 @@ fn newest_below(dir: &Path, ending: &str) -> anyhow::Result<Option<PathBuf>> {
             found.extend(newest_below(&path, ending)?);
         }
     }
+
     found.sort();
     Ok(found.pop())
 }
@@ -321,6 +334,7 @@ mod tests {
                  /data is NOT sound: bring this master back"
             )
         };
+
         for (state, what, wanted) in [
             ("corrupt", "the log", true),
             ("unreadable", "the durable mark", true),
@@ -334,6 +348,7 @@ mod tests {
                 (wanted, format!("{state}  {what}  entry 7"))
             );
         }
+
         assert!(!Checked::of(false, &printed("sound", "the log")).at_once, "nothing was found");
     }
 
@@ -347,6 +362,7 @@ mod tests {
         let done =
             Harm::LogBit.apply(dir.path(), &mut rng).expect("done").expect("there is a file");
         assert!(done.contains("000003.log"), "{done}");
+
         let bytes = fs::read(log.join("000003.log")).expect("read");
         assert_eq!((bytes.len(), bytes.iter().filter(|byte| **byte != 7).count()), (1_000, 1));
         Harm::LogEnd.apply(dir.path(), &mut rng).expect("done").expect("there is a file");

@@ -99,6 +99,7 @@ impl Crash {
         if trigger == Trigger::AtElection {
             return Member::Master(testbed.follower().await);
         }
+
         // Only masters with minions pass the points of returns.
         let passes = |member: &Member| {
             let hits = control(testbed, *member).hits().unwrap_or_default();
@@ -125,6 +126,7 @@ impl Crash {
         let fault = format!("{}={action}@{hit}", self.point.name);
         victims.insert(victim.to_string());
         testbed.harm();
+
         let mut before = 0;
         if matches!(trigger, Trigger::Running | Trigger::AtElection) {
             before = self.lines(testbed, victim);
@@ -138,6 +140,7 @@ impl Crash {
             testbed.start_member(victim)?;
             environment(testbed, victim).remove(faults::FAULTS);
         }
+
         if trigger == Trigger::AtElection
             && let Some(leader) = testbed.leader().await
         {
@@ -145,6 +148,7 @@ impl Crash {
             testbed.kill(leader);
             victims.insert(testbed.name(leader));
         }
+
         let end = testbed.site.now() + REACHED_WITHIN;
         loop {
             // In this order: once a process has ended, its log is whole.
@@ -161,6 +165,7 @@ impl Crash {
                 kill(testbed, victim);
                 return Ok(None);
             }
+
             tokio::time::sleep(POLL).await;
         }
     }
@@ -190,6 +195,7 @@ impl Crash {
     /// taken for a fault of its own.
     async fn await_end(&self, testbed: &mut Testbed, victim: Member, action: &str) {
         let deadly = matches!(action, "abort" | "panic");
+
         // A supervisor's fault ends the supervisor, which is a child of the victim.
         let must_end = deadly && self.point.program != Program::Supervisor;
         let Some(process) = testbed.process(victim) else { return };
@@ -200,6 +206,7 @@ impl Crash {
                 format!("it went on after a {action} at {}", self.point.name),
             );
         }
+
         if deadly || action == "error" {
             kill(testbed, victim);
         }

@@ -81,6 +81,7 @@ impl Nemesis for Full {
             testbed.cluster.fleet.masters[number].process = None;
             return Ok(Some(format!("{name} ended: {:?}", ending.said.last())));
         }
+
         let said =
             testbed.cluster.fleet.masters[number].process.as_ref().map(|process| process.said());
         if said.is_some_and(|said| {
@@ -88,6 +89,7 @@ impl Nemesis for Full {
         }) {
             return Ok(Some(format!("{name} waits for room")));
         }
+
         let mut client = testbed.cluster.client(number);
         let asked = client.put::<_, Value>("/v1/config/drain_spread_ms", &400);
         let refused = tokio::time::timeout(REFUSAL_TIMEOUT, asked).await.ok().and_then(Result::err);
@@ -109,6 +111,7 @@ impl Nemesis for Full {
 fn fill(data: &Path, ballast: &Path) -> anyhow::Result<()> {
     let file = File::create(ballast)?;
     let mut length = 0;
+
     // What is free changes while a master writes: three times are enough.
     for _ in 0..3 {
         let volume = statvfs(data)?;
@@ -139,6 +142,7 @@ impl Nemesis for Slow {
                 "slow disk: {CONTROLLER} has no throttle (cgroup v1, blkio)"
             )));
         }
+
         if testbed.disks.is_some() {
             Ok(())
         } else {
@@ -181,6 +185,7 @@ impl Nemesis for Slow {
             probe.display(),
             probe.display()
         );
+
         let begun = self.clock.monotonic();
         let status =
             tokio::task::spawn_blocking(move || Command::new("sh").args(["-c", &script]).status())
@@ -198,6 +203,7 @@ impl Nemesis for Slow {
         if let Some(process) = &master.process {
             fs::write(Path::new(CONTROLLER).join("cgroup.procs"), process.id().to_string())?;
         }
+
         // Removal fails while a process is still in the group; leaving it does no harm.
         let _ = fs::remove_dir(&group);
         Ok(())

@@ -74,6 +74,7 @@ impl Nemesis for Kill {
         let who = self.whom[self.next % self.whom.len()];
         self.next += 1;
         let (count, with_leader) = who.of(testbed.masters());
+
         // The victim must really be the leader: gaps after the death of leaders have limits of
         // their own.
         let leader =
@@ -82,6 +83,7 @@ impl Nemesis for Kill {
         if 2 * victims.len() >= testbed.masters() {
             testbed.apart.mark(0..testbed.masters());
         }
+
         // A death counts when the process was there and was waited for.
         self.dead = victims.iter().copied().filter(|number| testbed.kill(*number)).collect();
         let names = testbed.names(&victims);

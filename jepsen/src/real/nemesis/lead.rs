@@ -49,10 +49,12 @@ impl Nemesis for Lead {
             if self.answer.as_ref().is_some_and(|answer| answer.changed) {
                 break;
             }
+
             // Refused while the one who is to lead lags, or has just come back: another one may
             // not.
             tokio::time::sleep(AGAIN).await;
         }
+
         last.context("it was asked for at least once")
     }
 
@@ -63,6 +65,7 @@ impl Nemesis for Lead {
         else {
             return Ok(None);
         };
+
         let took = told.map(|told| format!(", {} ms", told.took_ms)).unwrap_or_default();
         Ok(Some(format!("{} leads{took}", testbed.name(leader))))
     }

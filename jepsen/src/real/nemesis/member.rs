@@ -41,6 +41,7 @@ impl Nemesis for Membership {
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         let removed = self.next.is_multiple_of(2);
+
         // The leader is removed every fourth time.
         let with_leader = self.next % 4 == 2;
         self.next += 1;
@@ -63,6 +64,7 @@ impl Nemesis for Membership {
         if !removed {
             return change(testbed, MemberChange::Promote, number).await;
         }
+
         join_anew(testbed, number).await?;
         testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
         testbed.wait_for_voters().await?;
@@ -130,6 +132,7 @@ pub async fn join_anew(testbed: &mut Testbed, number: usize) -> anyhow::Result<(
 /// A token for one master, from any master that gives one.
 async fn token(testbed: &Testbed) -> anyhow::Result<String> {
     use saltern_wire::api::{JoinTokenRequest, JoinTokenView};
+
     let request = JoinTokenRequest { ttl_ms: 600_000, uses: 1 };
     let end = testbed.site.now() + UP_TIMEOUT;
     loop {

@@ -42,6 +42,7 @@ impl Nemesis for Partition {
         if self.next == 0 {
             self.next = testbed.pick(0..self.shapes.len());
         }
+
         let shape = self.shapes[self.next % self.shapes.len()];
         self.next += 1;
         let leader = testbed.leader_soon().await?;
@@ -52,6 +53,7 @@ impl Nemesis for Partition {
             // Three masters have no ring.
             grudge = Shape::Alone.grudge(&masters, leader, &others, &mut testbed.rng);
         }
+
         self.dropped_before = testbed.net.dropped()?;
         let lonely = apply(testbed, &grudge)?;
         let words = format!(
@@ -60,6 +62,7 @@ impl Nemesis for Partition {
             testbed.name(leader),
             testbed.names(&lonely)
         );
+
         Ok(Made::new(words, testbed.names(&lonely)))
     }
 

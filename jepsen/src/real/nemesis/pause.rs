@@ -40,10 +40,12 @@ impl Nemesis for Pause {
         if 2 * victims.len() >= testbed.masters() {
             testbed.apart.mark(0..testbed.masters());
         }
+
         (self.asleep, self.stopped) = (0, victims.clone());
         for number in &victims {
             self.asleep += usize::from(testbed.freeze(*number).await?);
         }
+
         let names = testbed.names(&victims);
         Ok(Made::new(format!("pause {}: {names:?}", who.word()), names))
     }

@@ -64,8 +64,10 @@ impl Nemesis for Power {
         if self.next == 0 {
             self.next = testbed.pick(0..self.whom.len());
         }
+
         let who = self.whom[self.next % self.whom.len()];
         self.next += 1;
+
         let victims: Vec<Member> = match who {
             Some(who) => {
                 let (count, with_leader) = who.of(testbed.masters());
@@ -73,6 +75,7 @@ impl Nemesis for Power {
             }
             None => vec![Member::Minion(0)],
         };
+
         self.lost = lose(testbed, &victims).await?;
         let names: BTreeSet<String> = victims.iter().map(ToString::to_string).collect();
         Ok(Made::new(
@@ -102,7 +105,9 @@ pub async fn lose(testbed: &mut Testbed, victims: &[Member]) -> anyhow::Result<V
     if 2 * masters >= testbed.masters() {
         testbed.apart.mark(0..testbed.masters());
     }
+
     testbed.harm();
+
     // A machine without power says nothing more. A process that outlives its file system by a
     // moment could.
     for member in victims {
@@ -113,6 +118,7 @@ pub async fn lose(testbed: &mut Testbed, victims: &[Member]) -> anyhow::Result<V
             );
         }
     }
+
     let mut lost = Vec::new();
     for member in victims {
         testbed.disks.as_ref().context("no disks of their own")?.cut(*member)?;
@@ -122,6 +128,7 @@ pub async fn lose(testbed: &mut Testbed, victims: &[Member]) -> anyhow::Result<V
             lost.push(*member);
         }
     }
+
     for member in victims {
         if let Some(process) = testbed.process(*member).take() {
             process.kill();
@@ -131,6 +138,7 @@ pub async fn lose(testbed: &mut Testbed, victims: &[Member]) -> anyhow::Result<V
         }
         testbed.disks.as_ref().context("no disks of their own")?.mount_again(*member)?;
     }
+
     testbed.power_cycles += cast::saturating::<u32>(lost.len());
     ensure!(
         lost.len() == victims.len(),

@@ -41,15 +41,18 @@ impl Nemesis for Quorum {
         testbed.apart.mark(0..testbed.masters());
         let rest = testbed.site.rest_all(REST_TIMEOUT).await;
         ensure!(rest.is_some(), "clients do not come to rest");
+
         holds_everything(testbed, survivor).await?;
         let lost: Vec<usize> =
             (0..testbed.masters()).filter(|number| *number != survivor).collect();
         for number in 0..testbed.masters() {
             testbed.kill(number);
         }
+
         for number in &lost {
             empty(&testbed.cluster.fleet.masters[*number].data())?;
         }
+
         let planned = testbed.command(survivor, &["recover", "plan"])?;
         ensure!(planned.status.success(), "{}", said(&planned));
         let plan = String::from_utf8_lossy(&planned.stdout).into_owned();
@@ -65,6 +68,7 @@ impl Nemesis for Quorum {
             .chain(root_key.iter().map(String::as_str));
         let applied = testbed.command(survivor, &words.collect::<Vec<_>>())?;
         ensure!(applied.status.success(), "{}", said(&applied));
+
         testbed.start(survivor)?;
         let status = testbed.cluster.wait_for_serving(survivor, UP_TIMEOUT).await?;
         let generation = status.master_list.0;
@@ -105,12 +109,14 @@ async fn holds_everything(testbed: &Testbed, survivor: usize) -> anyhow::Result<
             let answer = client.get::<Value>("/v1/config", "consistent=true").await;
             newest = answer.map_or(newest, |answer| answer.revision.0.max(newest));
         }
+
         let mut client = testbed.cluster.client(survivor);
         let held =
             client.get::<Value>("/v1/config", "").await.map_or(0, |answer| answer.revision.0);
         if newest > 0 && held >= newest {
             return Ok(());
         }
+
         ensure!(
             testbed.site.now() < end,
             "{} holds {held} of {newest} entries",

@@ -77,5 +77,6 @@ pub async fn change(testbed: &Testbed, change: MemberChange, number: usize) -> a
         }
         tokio::time::sleep(LOOK).await;
     }
+
     anyhow::bail!("{change} {name} takes too long; last seen: {last}")
 }

@@ -47,11 +47,14 @@ impl Nemesis for Behind {
         while testbed.site.now() < end && last_log(testbed).await < from + self.entries {
             tokio::time::sleep(Duration::from_millis(60)).await;
         }
+
         // It comes back while the load goes on, and the one who leads may change in the middle.
         testbed.start(number)?;
         (self.away, self.back) = (None, Some(number));
+
         // A master that does not come up is reported by `Testbed::make_whole`.
         let _ = testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await;
+
         Ok(Made::new(
             format!(
                 "snapshot needed: {} was away for {} entries",

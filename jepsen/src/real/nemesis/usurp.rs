@@ -47,6 +47,7 @@ impl Nemesis for Usurp {
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         testbed.leader_soon().await?;
+
         // The leader first: it is among those that die.
         let all = testbed.draw(testbed.masters(), true).await;
         let half = (all.len() - 1) / 2;
@@ -62,6 +63,7 @@ impl Nemesis for Usurp {
         for number in dying.iter().chain([&damaged]) {
             testbed.kill(*number);
         }
+
         self.dead = dying.to_vec();
         let data = testbed.cluster.fleet.masters[damaged].data();
         let done = Harm::LogBit
@@ -89,6 +91,7 @@ impl Nemesis for Usurp {
         for number in std::mem::take(&mut self.dead) {
             testbed.start(number)?;
         }
+
         tokio::time::sleep(STEP).await;
         match self.damaged.take() {
             Some((number, done, checked)) if checked.found => {

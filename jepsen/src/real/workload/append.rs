@@ -72,8 +72,10 @@ async fn next(site: &Site, round: &Shared) -> Option<(u64, u64)> {
         let round = round.lock();
         round.since.is_none() || round.elements >= ELEMENTS_MAX
     };
+
     if full {
         let mut client = site.client_of(0);
+
         // Whichever master answers, everything of the round is opened later than this.
         let mut now = site.read(client.get::<JobPage>("/v1/jobs?limit=1", "consistent=true")).await;
         for number in 1..site.masters() {
@@ -82,13 +84,16 @@ async fn next(site: &Site, round: &Shared) -> Option<(u64, u64)> {
                 now = site.read(client.get::<JobPage>("/v1/jobs?limit=1", "consistent=true")).await;
             }
         }
+
         let now = now?.as_of;
         let mut round = round.lock();
+
         // Another client may have begun it meanwhile.
         if round.since.is_none() || round.elements >= ELEMENTS_MAX {
             *round = Round { number: round.number + 1, elements: 0, since: Some(now) };
         }
     }
+
     let mut round = round.lock();
     round.elements += 1;
     Some((round.number, round.elements))
@@ -107,6 +112,7 @@ async fn append(load: Load, number: u64, round: Shared) {
                 all.sample(&mut rng, wanted).map(|list| (*list).clone()).collect();
             let job = jobs::of(FUNCTION, token(round, element), &lists);
             let begun = site.now();
+
             let (outcome, jid) = match site.write::<_, Submitted>(&mut rng, "/v1/jobs", &job).await
             {
                 Written::Done(answer) => {
@@ -117,6 +123,7 @@ async fn append(load: Load, number: u64, round: Shared) {
             };
             site.record(&process, Op::Append { round, element, lists, jid }, outcome, begun);
         }
+
         drop(turn);
         site.rest(&mut rng, 60..250).await;
     }
@@ -132,6 +139,7 @@ async fn read(load: Load, number: u64, round: Shared) {
             let round = round.lock();
             (round.number, round.since)
         };
+
         if let Some(since) = since {
             let begun = site.now();
             let mut client = site.client_of(rng.random_range(0..site.masters()));
@@ -145,6 +153,7 @@ async fn read(load: Load, number: u64, round: Shared) {
                 .unwrap_or_default();
             site.record(&process, Op::ReadLists { round, lists }, outcome, begun);
         }
+
         drop(turn);
         site.rest(&mut rng, 150..400).await;
     }
@@ -178,6 +187,7 @@ pub fn of(jobs: &[JobSummary]) -> BTreeMap<u64, BTreeMap<String, Vec<u64>>> {
             found.push((job.opened, round, element, &job.target.expression));
         }
     }
+
     found.sort_unstable();
     let mut rounds: BTreeMap<u64, BTreeMap<String, Vec<u64>>> = BTreeMap::new();
     for (_, round, element, lists) in found {
@@ -185,5 +195,6 @@ pub fn of(jobs: &[JobSummary]) -> BTreeMap<u64, BTreeMap<String, Vec<u64>>> {
             rounds.entry(round).or_default().entry(list.to_owned()).or_default().push(element);
         }
     }
+
     rounds
 }

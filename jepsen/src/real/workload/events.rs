@@ -29,6 +29,7 @@ pub(super) async fn run(load: Load, number: usize) {
                 () = tokio::time::sleep(AGAIN) => continue,
             }
         };
+
         let mut begun = site.now();
         let mut jobs = Vec::new();
         let mut lagged = false;
@@ -42,12 +43,14 @@ pub(super) async fn run(load: Load, number: usize) {
                 tracing::error!(data = told.data, "this is no event");
                 break;
             };
+
             lagged |= matches!(event.tag.as_str(), "salt/lag" | "salt/gap");
             if let Some(jid) =
                 event.tag.strip_prefix("salt/job/").and_then(|rest| rest.strip_suffix("/new"))
             {
                 jobs.push((event.revision.0, jid.to_owned()));
             }
+
             if jobs.len() >= JOBS_MAX {
                 let op = Op::Stream {
                     master: load.ports[number].master.clone(),
@@ -58,6 +61,7 @@ pub(super) async fn run(load: Load, number: usize) {
                 begun = site.now();
             }
         }
+
         let op = Op::Stream { master: load.ports[number].master.clone(), lagged, jobs };
         site.record(&process, op, Outcome::Done(0), begun);
     }

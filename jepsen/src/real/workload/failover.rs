@@ -24,6 +24,7 @@ pub(super) async fn watch(load: Load) {
             site.history.note("watch", Op::Leads { master: master.clone(), term }, 0, site.now());
             last = Some((master, term));
         }
+
         tokio::select! {
             () = site.stop.cancelled() => {}
             () = tokio::time::sleep(LOOK) => {}
@@ -49,6 +50,7 @@ pub fn write_down(load: &Load, swarm: &mut Swarm) {
 pub async fn wait_for_all(load: &Load, swarm: &mut Swarm, within: Duration) {
     let site = &load.site;
     let mut read = 0;
+
     // `None` until there is a report about the minion.
     let mut works: BTreeMap<String, Option<bool>> =
         load.swarm.iter().map(|minion| (minion.clone(), None)).collect();
@@ -62,14 +64,17 @@ pub async fn wait_for_all(load: &Load, swarm: &mut Swarm, within: Duration) {
                 works.insert(minion, Some(master.is_some()));
             }
         }
+
         if works.values().all(|works| *works == Some(true)) {
             return;
         }
         if site.now() > end {
             break;
         }
+
         tokio::time::sleep(LOOK).await;
     }
+
     for (minion, _) in works.into_iter().filter(|(_, works)| works.is_none()) {
         site.history.note("swarm", Op::Works { minion, master: None }, 0, site.now());
     }

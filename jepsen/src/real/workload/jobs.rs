@@ -37,6 +37,7 @@ pub(super) async fn run(load: Load, number: u64) {
         let token = format!("{process}-{count}");
         let wanted = rng.random_range(1..=MINIONS_MAX.min(load.swarm.len()));
         let minions: BTreeSet<String> = load.swarm.sample(&mut rng, wanted).cloned().collect();
+
         let job = of("test.echo", token.clone(), &minions);
         let expect = digest(&Value::String(token.clone()));
         let asked = JobAsked { pure: true, minions, expect, ttl_ms: TTL_MS };
@@ -46,6 +47,7 @@ pub(super) async fn run(load: Load, number: u64) {
                 wait(&load, &process, jid, &mut rng).await;
             }
         }
+
         drop(turn);
         site.rest(&mut rng, 60..240).await;
     }
@@ -103,6 +105,7 @@ pub(super) async fn read(load: &Load, process: &str, jid: JobId, rng: &mut ChaCh
     let site = &load.site;
     let begun = site.now();
     let mut client = site.client_of(rng.random_range(0..site.masters()));
+
     let path = format!("/v1/jobs/{jid}");
     let asked = tokio::time::timeout(WAIT, client.get::<JobView>(&path, "consistent=true")).await;
     let op = |job| Op::ReadJob { jid: jid.to_string(), job };

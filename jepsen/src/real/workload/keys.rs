@@ -23,12 +23,14 @@ pub(super) async fn run(load: Load) {
         else {
             return;
         };
+
         let turn = site.turn().await;
         decide(&load, "keys", minion, decision, &mut rng).await;
         if rng.random_bool(0.5) {
             let master = rng.random_range(0..site.masters());
             read(&load, "keys", master).await;
         }
+
         drop(turn);
         site.rest(&mut rng, 30..150).await;
     }
@@ -47,6 +49,7 @@ pub(super) async fn decide(
     let path = format!("/v1/keys/{decision}");
     let body = KeyDecision { select: KeySelection::Glob(minion.to_owned()), include_decided: true };
     let begun = site.now();
+
     let written = site.write::<_, KeyChanges>(rng, &path, &body).await;
     let (outcome, changed) = match written {
         Written::Done(answer) => {
@@ -57,6 +60,7 @@ pub(super) async fn decide(
         Written::Refused => (Outcome::Refused, false),
         Written::Unknown => (Outcome::Unknown, false),
     };
+
     let known = matches!(outcome, Outcome::Done(_));
     let op = Op::Decide { minion: minion.to_owned(), decision: decision.into(), changed };
     site.record(process, op, outcome, begun);

@@ -24,6 +24,7 @@ pub(super) async fn run(load: Load) {
     let site = &load.site;
     let mut rng = site.rng(stream::MINE);
     let mut counters = vec![0_u64; load.workers.len()];
+
     // One session over all masters: the revision of every answer is handed back with the next
     // question.
     let mut session = site.client(&mut rng, None);
@@ -36,6 +37,7 @@ pub(super) async fn run(load: Load) {
         let begun = site.now();
         let outcome = send(site, minion, counter, &mut rng).await;
         site.record("mine", Op::MineSend { minion: minion.clone(), counter }, outcome, begun);
+
         for _ in 0..3 {
             let minion = &load.workers[rng.random_range(0..load.workers.len())];
             if rng.random_bool(0.5) {
@@ -45,6 +47,7 @@ pub(super) async fn run(load: Load) {
                 read(site, "mine-session", minion, false, &mut session).await;
             }
         }
+
         drop(turn);
         site.rest(&mut rng, 50..200).await;
     }
@@ -56,6 +59,7 @@ async fn send(site: &Site, minion: &str, counter: u64, rng: &mut ChaCha8Rng) -> 
         tracing::error!(%error, "the fact of {minion} cannot be written");
         return Outcome::Unknown;
     }
+
     let mut job = jobs::of("mine.send", FUNCTION.into(), &BTreeSet::from([minion.to_owned()]));
     job.arguments.push(format!("cat {}", fact.display()).into());
     job.keywords.insert("mine_function".into(), "cmd.run".into());

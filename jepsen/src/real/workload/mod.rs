@@ -159,6 +159,7 @@ impl Load {
             master: master.name.clone(),
             session: SocketAddr::from((master.address, session)),
         };
+
         let ids: Vec<String> = fleet.minions.iter().map(|minion| minion.id.clone()).collect();
         let (workers, guests) = ids.split_at(testbed.wanted.workers.min(ids.len()));
         let swarm =
@@ -222,6 +223,7 @@ impl Load {
                 Workload::Storms => drop(clients.spawn(storms::run(self.clone()))),
             }
         }
+
         clients.spawn(failover::watch(self.clone()));
     }
 }

@@ -56,6 +56,7 @@ impl Phantoms {
             let link = self.transport.dial(&address).await?;
             let mut session =
                 Session::open(link, &phantom.credentials, &SystemEntropy, PATIENCE).await?;
+
             let attach = Attach {
                 version: env!("CARGO_PKG_VERSION").into(),
                 incarnation: phantom.incarnation,
@@ -66,6 +67,7 @@ impl Phantoms {
                 level: LEVEL,
                 agent: Default::default(),
             };
+
             session.sender.send(&ToMaster::Attach(attach)).await?;
             loop {
                 if let ToMinion::KeyStatus(standing) = session.receiver.recv().await? {
@@ -73,6 +75,7 @@ impl Phantoms {
                 }
             }
         };
+
         tokio::time::timeout(PATIENCE, standing)
             .await
             .with_context(|| format!("{} does not say", port.master))?

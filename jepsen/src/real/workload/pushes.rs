@@ -51,6 +51,7 @@ async fn run(site: Site, client: u64, numbers: Arc<AtomicU64>) {
             .ok();
         let outcome = if commit.is_some() { Outcome::Done(0) } else { Outcome::Unknown };
         site.record(&process, Op::Push { number, commit: commit.clone() }, outcome, begun);
+
         // At once, and at a master that may be fetching it: it serves all of the revision or
         // nothing.
         if let Some(commit) = commit
@@ -59,6 +60,7 @@ async fn run(site: Site, client: u64, numbers: Arc<AtomicU64>) {
         {
             site.history.note(&process, Op::ReadRevision { number, found }, 0, site.now());
         }
+
         drop(turn);
         site.rest(&mut rng, 0..400).await;
     }
@@ -75,6 +77,7 @@ async fn push(site: &Site, master: usize, number: u64) -> anyhow::Result<String>
     for file in FILES {
         std::fs::write(tree.path().join(file), format!("{file} {number}"))?;
     }
+
     let mut command = tokio::process::Command::new(Binaries::find()?.cli);
     command.args(["files", "push", "-o", "json", "--env", &environment(number)]).arg(tree.path());
     command
@@ -115,6 +118,7 @@ pub async fn read_all(load: &Load) {
                 tokio::time::sleep(Duration::from_millis(200)).await;
                 found = read(site, master, number, &commit).await;
             }
+
             if let Some(found) = found {
                 site.history.note(&port.master, Op::ReadRevision { number, found }, 0, site.now());
             }

@@ -11,6 +11,7 @@ pub const CLIENTS: u64 = 6;
 pub(super) async fn run(load: Load, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::READS + number);
+
     // A session each: the newest revision that it saw goes from master to master with it. What it
     // reads otherwise is not of it.
     let session = format!("session-{}", number + 1);
@@ -36,6 +37,7 @@ pub(super) async fn run(load: Load, number: u64) {
                 }
             }
         }
+
         drop(turn);
         site.rest(&mut rng, 2..10).await;
     }

@@ -50,6 +50,7 @@ pub(super) async fn run(load: Load, number: usize) {
             let master = rng.random_range(0..site.masters());
             read(&load, &process, master, ReadMode::Session, revision, &mut rng).await;
         }
+
         drop(turn);
         site.rest(&mut rng, 1..12).await;
     }
@@ -72,6 +73,7 @@ pub(super) async fn read(
         ReadMode::Session | ReadMode::Local => String::new(),
     };
     let begun = site.now();
+
     let mut client = site.client_of(master);
     let answer = site.read(client.get::<Value>("/v1/config", &parameters)).await;
     let (outcome, stale, values) = match &answer {
@@ -80,10 +82,12 @@ pub(super) async fn read(
         }
         None => (Outcome::Refused, false, BTreeMap::new()),
     };
+
     site.record(process, Op::ReadRegisters { mode, at_least, stale, values }, outcome, begun);
     if answer.is_none() {
         site.rest(rng, 40..80).await;
     }
+
     answer.map_or(0, |answer| answer.revision.0)
 }
 

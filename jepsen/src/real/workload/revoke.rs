@@ -26,6 +26,7 @@ pub(super) async fn run(load: Load, number: u64) {
     let Ok(phantom) = load.phantoms.make(&format!("phantom-{}", number + 1), &mut rng) else {
         return;
     };
+
     let end = site.now() + ENROL_TIMEOUT;
     while enrol(&load, &phantom, &mut rng).await.is_err() {
         if site.now() > end || site.stop.is_cancelled() {
@@ -33,6 +34,7 @@ pub(super) async fn run(load: Load, number: u64) {
         }
         site.rest(&mut rng, 100..300).await;
     }
+
     let mut decision = "accept";
     while !site.stop.is_cancelled() {
         let turn = site.turn().await;
@@ -40,8 +42,10 @@ pub(super) async fn run(load: Load, number: u64) {
         for _ in 0..rng.random_range(PROOFS) {
             prove(&load, &process, &phantom, &mut rng).await;
         }
+
         decision = if decision == "accept" { "reject" } else { "accept" };
         drop(turn);
+
         // A master lets one key attach so many times a second
         // (cluster/delivery/src/sessions/limits.rs).
         site.rest(&mut rng, 300..900).await;

@@ -26,16 +26,19 @@ pub(super) async fn run(load: Load, number: u64) {
         if site.stop.is_cancelled() {
             return;
         }
+
         let turn = site.turn().await;
         let Ok(phantom) = load.phantoms.make(&format!("{process}-{count}"), &mut rng) else {
             return;
         };
+
         let begun = site.now();
         let mut outcome = Outcome::Unknown;
         let mut master = String::new();
         while site.now() < begun + RESOLVE_TIMEOUT {
             let Some(port) = load.ports.choose(&mut rng) else { return };
             master.clone_from(&port.master);
+
             match load.phantoms.ask(&phantom, port).await {
                 Ok(standing) => {
                     tracing::trace!(?standing, "shown");
@@ -46,6 +49,7 @@ pub(super) async fn run(load: Load, number: u64) {
             }
             tokio::time::sleep(Duration::from_millis(rng.random_range(50..200))).await;
         }
+
         let minion = phantom.id.clone();
         site.record(&process, Op::Enrol { minion, master }, outcome, begun);
         drop(turn);

@@ -63,12 +63,14 @@ mod tests {
     fn shown() -> Vec<(Workload, Operation)> {
         let a = || "a".to_owned();
         let m = || "m1".to_owned();
+
         let registers = Op::ReadRegisters {
             mode: ReadMode::Local,
             at_least: 0,
             stale: false,
             values: BTreeMap::new(),
         };
+
         let decided = Op::Decide { minion: a(), decision: "accept".into(), changed: true };
         let proved = Op::Authenticate { minion: a(), master: m(), apart: false, accepted: false };
         let appended = Op::Append { round: 1, element: 1, lists: BTreeSet::new(), jid: None };
@@ -96,6 +98,7 @@ mod tests {
         let all: Vec<Workload> = shown().into_iter().map(|(workload, _)| workload).collect();
         let history: Vec<Operation> = shown().into_iter().map(|(_, operation)| operation).collect();
         assert_eq!(missing(&all, &history), []);
+
         for (place, workload) in all.iter().enumerate() {
             let mut without = history.clone();
             without.remove(place);

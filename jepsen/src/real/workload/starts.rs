@@ -44,6 +44,7 @@ pub(super) async fn run(load: Load, number: u64) {
         let minions: BTreeSet<String> = load.workers.sample(&mut rng, wanted).cloned().collect();
         let size = SIZES.choose(&mut rng).copied().unwrap_or_default();
         let takes = TAKES.choose(&mut rng).copied().unwrap_or("0");
+
         // A job that changes nothing is run again after a crash, instead of being reported as
         // interrupted.
         let pure = rng.random_bool(0.2);
@@ -54,23 +55,27 @@ pub(super) async fn run(load: Load, number: u64) {
             let job = script(&site.dir, &token, size, takes, batched, &minions);
             (job, format!("{token} {}", "x".repeat(size)))
         };
+
         job.batch = batched.then_some(Batch {
             size: BatchSize::Minions(BATCH_SIZE),
             wait_ms: 0,
             failhard: false,
         });
+
         let asked = JobAsked {
             pure,
             minions,
             expect: digest(&Value::String(returns)),
             ttl_ms: jobs::TTL_MS,
         };
+
         if let Some(jid) = jobs::submit(&load, &process, &token, &job, asked, &mut rng).await {
             load.recent.add(jid);
             if rng.random_bool(0.3) {
                 jobs::wait(&load, &process, jid, &mut rng).await;
             }
         }
+
         drop(turn);
         site.rest(&mut rng, 150..500).await;
     }
@@ -93,6 +98,7 @@ fn script(
             &work,
         );
     }
+
     let text = format!(
         ": {token}; echo $$ >>{mark}; {work}; printf '{token} '; \
          head -c {size} /dev/zero | tr '\\0' x"

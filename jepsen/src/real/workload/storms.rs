@@ -17,6 +17,7 @@ pub(super) async fn run(load: Load) {
     while !site.stop.is_cancelled() && !all.is_empty() {
         let turn = site.turn().await;
         burst += 1;
+
         let submissions = (1..=JOBS).map(|number| {
             let load = load.clone();
             let all = all.clone();
@@ -33,6 +34,7 @@ pub(super) async fn run(load: Load) {
                 }
             }
         });
+
         join_all(submissions).await;
         drop(turn);
         site.rest(&mut rng, 1_500..3_500).await;

@@ -61,6 +61,7 @@ pub fn summary(said: &Value, operations: &[Operation], violations: &[Violation])
             carried_out += u64::from(operation.ok);
         }
     }
+
     let judged = Judged {
         verdict: word(Verdict::of(violations)).into(),
         violations: violations.len(),
@@ -70,6 +71,7 @@ pub fn summary(said: &Value, operations: &[Operation], violations: &[Violation])
         faults,
         availability: measure(operations),
     };
+
     let mut line = said.as_object().cloned().unwrap_or_default();
     line.insert("judged".into(), json!(judged));
     Value::Object(line).to_string()
@@ -147,6 +149,7 @@ impl Results {
             self.skipped.push(cause.to_owned());
             return Ok(());
         }
+
         let judged: Option<Judged> =
             line.get("judged").map(|judged| serde_json::from_value(judged.clone())).transpose()?;
         let verdicts: BTreeSet<&str> = text(&line, "verdict")
@@ -170,6 +173,7 @@ impl Results {
         let is_last =
             |line: &str| line.contains(" seeds, ") && line.ends_with("of them broke something");
         self.unfinished += u64::from(!log.lines().any(is_last));
+
         for line in log.lines() {
             let Some(rest) = line.strip_prefix("seed ") else { continue };
             let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
@@ -229,12 +233,14 @@ impl Results {
     fn figures(&self) -> Figures {
         let availability = self.availability();
         let sum = |name: &str| self.honest().map(|row| number(&row.line, name)).sum::<u64>();
+
         let mixes = |power| -> BTreeSet<&str> {
             self.honest()
                 .filter(|row| row.has_power_loss() == power)
                 .map(|row| row.mix.as_str())
                 .collect()
         };
+
         let real = self.planted();
         let is_caught =
             |name: &str| self.is_hunted_down(name) || real.get(name).is_some_and(Option::is_some);
@@ -292,12 +298,14 @@ impl Results {
         writeln!(f, "| volume | |\n|---|---:|")?;
         writeln!(f, "| runs on real processes | {} |", self.honest().count())?;
         writeln!(f, "| seconds under load | {} |", sum("seconds"))?;
+
         writeln!(
             f,
             "| operations, of which carried out | {}, {} |",
             sum("operations"),
             sum("carried_out")
         )?;
+
         writeln!(
             f,
             "| changes of the leader, of which its leader was struck | {}, {struck} |",
@@ -317,11 +325,13 @@ impl Results {
              verdict |"
         )?;
         writeln!(f, "|---|---|---:|---:|---:|---:|---:|---|")?;
+
         for row in self.honest() {
             let of = |name: &str| number(&row.line, name);
             let power = if row.has_power_loss() { "with" } else { "without" };
             let mix = &row.mix;
             let verdict = &row.verdict;
+
             let seed = of("seed");
             let operations = of("operations");
             let done = of("carried_out");
@@ -332,6 +342,7 @@ impl Results {
                 of("power_cycles")
             )?;
         }
+
         Ok(())
     }
 
@@ -343,6 +354,7 @@ impl Results {
                 (counts[0], counts[1]) = (counts[0] + made, counts[1] + seen);
             }
         }
+
         let availability = self.availability();
         writeln!(
             f,
@@ -350,6 +362,7 @@ impl Results {
              minion gap p50 / p99 / longest |"
         )?;
         writeln!(f, "|---|---:|---:|---:|---:|")?;
+
         for (kind, [made, seen]) in faults {
             let gap = |gaps: &BTreeMap<String, Vec<u64>>| {
                 cell(gaps.get(kind).and_then(|gaps| Spread::of(gaps)))
@@ -358,6 +371,7 @@ impl Results {
             let minions = gap(&availability.minion_gaps_ms);
             writeln!(f, "| {kind} | {made} | {seen} | {writes} | {minions} |")?;
         }
+
         Ok(())
     }
 
@@ -365,6 +379,7 @@ impl Results {
         let limits = limits(&self.figures());
         writeln!(f, "| what | asked | measured | kept |\n|---|---|---|---|")?;
         limits.iter().try_for_each(|limit| writeln!(f, "{limit}"))?;
+
         if self.unfinished > 0 {
             writeln!(
                 f,
@@ -372,6 +387,7 @@ impl Results {
                 self.unfinished
             )?;
         }
+
         let missing = limits.iter().filter(|limit| !limit.is_measured()).count();
         if missing > 0 {
             writeln!(
@@ -380,6 +396,7 @@ impl Results {
                 limits.len()
             )?;
         }
+
         Ok(())
     }
 
@@ -391,12 +408,14 @@ impl Results {
             f,
             "| gap | measured | p50 | p90 | p99 | longest |\n|---|---:|---:|---:|---:|---:|"
         )?;
+
         let mut row = |name: &str, gaps: &[u64]| match Spread::of(gaps) {
             Some(Spread { count, p50, p90, p99, max }) => {
                 writeln!(f, "| {name} | {count} | {p50} ms | {p90} ms | {p99} ms | {max} ms |")
             }
             None => writeln!(f, "| {name} | 0 | – | – | – | – |"),
         };
+
         row("writes, after the leader was struck and replaced", &availability.failover_gaps_ms)?;
         row("minions, after their master was struck", &minions)?;
         row("first write after all masters were back", &availability.whole_cluster_ms)?;
@@ -412,11 +431,13 @@ impl Results {
         for (row, _) in self.hunted.values() {
             writeln!(f, "{row}")?;
         }
+
         for (name, found) in self.planted() {
             let Some(row) = found else {
                 writeln!(f, "| planted: {name} | not caught on real processes | – |")?;
                 continue;
             };
+
             let took = row.line.get("took_s").and_then(Value::as_f64).unwrap_or_default();
             let first =
                 row.line.get("first_violations").and_then(|all| all.get(0)).and_then(Value::as_str);
@@ -430,6 +451,7 @@ impl Results {
                  after {took:.0} s |"
             )?;
         }
+
         Ok(())
     }
 }
@@ -454,9 +476,11 @@ impl fmt::Display for Results {
             writeln!(f, "\n### Planted bugs\n")?;
             self.bugs(f)?;
         }
+
         for cause in &self.skipped {
             writeln!(f, "\nSkipped: {cause}")?;
         }
+
         Ok(())
     }
 }

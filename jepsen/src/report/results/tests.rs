@@ -45,6 +45,7 @@ fn runs_add_up_and_percentiles_are_taken_over_all_of_them() {
         let line = summary(&said("kills", None, "pass"), &history, &[]);
         results.add_run(&line).expect("a line");
     }
+
     let logs = [
         "seed 1: 30 operations in 40 simulated seconds, 0 violations\n\
          noise\n\
@@ -52,8 +53,10 @@ fn runs_add_up_and_percentiles_are_taken_over_all_of_them() {
         "seed 2 (5 masters, 9 minions): 5 operations in 6 simulated seconds, 0 violations\n\
          25 seeds, 0 of them broke something",
     ];
+
     logs.iter().for_each(|log| results.add_simulation(log));
     assert!(results.is_unbroken());
+
     let text = results.to_string();
     for wanted in [
         "| runs on real processes | 2 |",
@@ -74,15 +77,18 @@ fn a_verdict_is_the_worse_of_two_and_a_planted_bug_that_passes_is_not_caught() {
     let empty = [Violation::Empty("nothing was struck".into())];
     results.add_run(&summary(&said("kills", None, "pass"), &[], &empty)).expect("a line");
     assert!(!results.is_unbroken() && results.to_string().contains("| unknown |"));
+
     let mut results = Results::default();
     results
         .add_run(&said("kills", Some("vote-not-persisted"), "pass").to_string())
         .expect("a line");
     assert!(!results.is_unbroken() && results.to_string().contains("not caught on real processes"));
+
     results
         .add_run(&said("pauses", Some("vote-not-persisted"), "fail").to_string())
         .expect("a line");
     assert!(results.is_unbroken(), "{results}");
+
     let row = "| planted: vote-not-persisted | caught by real, mix `pauses`, seed 7: a / b | \
                after 12 s |";
     assert!(results.to_string().contains(row), "{results}");
@@ -105,12 +111,14 @@ fn seeds_that_end_early_and_bugs_that_are_not_caught_do_not_hold() {
     assert!(
         !results.is_unbroken() && results.to_string().contains("| violations in simulations | 1 |")
     );
+
     let mut results = Results::default();
     results.add_simulation(GOOD);
     results.add_planted(
         "| planted: a-bug | caught by simulation `power`, seed 1: x | after 2 runs |\nnoise",
     );
     assert!(results.is_unbroken() && results.to_string().contains("caught by simulation `power`"));
+
     results.add_planted("| planted: another | not caught by simulation `power` | after 60 runs |");
     assert!(!results.is_unbroken());
 }
@@ -134,10 +142,12 @@ fn eventful() -> Vec<Operation> {
         ended_ns: ms as i64 * 1_000_000,
         ..strike(0)
     };
+
     let struck = |words: &str, victims: &[&str]| {
         let victims = victims.iter().map(|name| (*name).to_owned()).collect();
         Op::Strike { strike: words.into(), victims }
     };
+
     let leads = |master: &str, term| Op::Leads { master: master.into(), term };
     let works =
         |master: Option<&str>| Op::Works { minion: "w".into(), master: master.map(str::to_owned) };
@@ -153,12 +163,14 @@ fn eventful() -> Vec<Operation> {
         history.push(at(works(Some(other)), begun + 90));
         history.push(at(leads(other, number * 2 + 1), begun + 100));
     }
+
     history.push(at(struck("power loss of all", &["m1", "m2"]), 50_010));
     for master in ["m1", "m2"] {
         history.push(at(Op::Restart { member: master.into(), cause: None }, 50_050));
         let keys = Op::FinalKeys { keys: BTreeMap::new() };
         history.push(Operation { process: master.into(), ..at(keys, 60_000) });
     }
+
     history
 }
 
@@ -168,16 +180,19 @@ fn a_campaign_holds_when_it_has_shown_everything() {
     for seed in 0..500 {
         results.add_simulation(&GOOD.replace("seed 4", &format!("seed {seed}")));
     }
+
     for (_, name) in ALL {
         results.add_planted(&format!(
             "| planted: {name} | caught by simulation `power`, seed 1: x | after 2 runs |"
         ));
     }
+
     assert!(results.is_unbroken() && !results.holds(), "nothing ran on real processes");
     assert!(
         results.to_string().contains("This campaign is not whole: 7 of 9 were not measured."),
         "{results}"
     );
+
     let history = eventful();
     for mix in 0..12 {
         for power in [false, true] {
@@ -186,6 +201,7 @@ fn a_campaign_holds_when_it_has_shown_everything() {
             results.add_run(&summary(&said, &history, &[])).expect("a line");
         }
     }
+
     assert!(results.holds(), "{results}");
     results.add_run(&said("kills", None, "fail").to_string()).expect("a line");
     assert!(!results.holds());

@@ -86,12 +86,14 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
     let bootstrap =
         std::fs::read_to_string(world.cluster.fleet.masters[0].data().join("api.token"))?;
     let server = address(&world, 0);
+
     // A deadline of a millisecond is answered by what it comes to: 503, the outcome is unknown.
     let allowed =
         "[checks]\nnot_a_server_error.expected-statuses = [\"2xx\", \"3xx\", \"4xx\", 503]\n";
     std::fs::write(world.dir.path().join("schemathesis.toml"), allowed)?;
     let mut command = Command::new(&tool);
     command.current_dir(world.dir.path()).env("NO_COLOR", "1");
+
     command.args([
         "run",
         &format!("{server}/v1/openapi.json"),
@@ -100,6 +102,7 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
         "--url",
         &server,
     ]);
+
     command.args([
         "-H",
         &format!("Authorization: Bearer {}", bootstrap.trim()),
@@ -108,6 +111,7 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
         "--seed",
         "1",
     ]);
+
     // One worker: Python up to 3.11 gets its own bookkeeping wrong where two threads parse (cpython
     // issue 106905).
     command.args([
@@ -118,6 +122,7 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
         "--request-timeout",
         "60",
     ]);
+
     command.args([
         "--warnings",
         "off",
@@ -126,12 +131,14 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
         "--generation-database",
         "none",
     ]);
+
     let checks = "not_a_server_error,status_code_conformance,content_type_conformance,\
                   response_schema_conformance";
     command.args(["--checks", checks, "--continue-on-failure"]);
     for operation in NOT_TRIED {
         command.args(["--exclude-operation-id", operation]);
     }
+
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
     ensure!(output.status.success(), "{}", said(&output));
     let told = text(&output);
@@ -152,9 +159,11 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
     let ci = make("ci", &["--role", "operator", "--function", "test.*", "--target", "minion-1"])?;
     let again = world.saltern(&[1], &["token", "create", "ci", "--role", "viewer"])?;
     assert_eq!(again.status.code(), Some(1), "{}", said(&again));
+
     let archive = world.dir.path().join("archive").display().to_string();
     let last = if ci.ends_with('0') { '1' } else { '0' };
     let wrong = format!("{}{last}", &ci[..ci.len() - 1]);
+
     // Made at one master a moment ago, good at the others at once.
     for (number, token, arguments, exit, words) in [
         (1, &eve, &["token", "whoami", "-o", "json"][..], 0, "viewer"),
@@ -176,6 +185,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
             "{arguments:?}: {told}"
         );
     }
+
     // A watch ends when its token is no longer valid.
     let told = world.dir.path().join("told");
     let mut command = Command::new(&world.cluster.fleet.binaries().cli);
@@ -186,6 +196,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
     command.env("SALTERN_CA_FINGERPRINT", &world.cluster.ca_fingerprint).stdin(Stdio::null());
     command.stdout(std::fs::File::create(&told)?).stderr(Stdio::null());
     let mut watcher = Running(command.spawn()?);
+
     let begun = async {
         while std::fs::metadata(&told)?.len() == 0 {
             let ran = saltern(&world, 0, &ci, &["run", "minion-1", "test.ping"])?;
@@ -194,9 +205,11 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
         }
         anyhow::Ok(())
     };
+
     tokio::time::timeout(PATIENCE, begun).await.context("the watcher is told")??;
     let revoked = world.saltern(&[2], &["token", "revoke", "ci"])?;
     ensure!(revoked.status.success(), "{}", said(&revoked));
+
     for number in 0..3 {
         let refused = async {
             while saltern(&world, number, &ci, &["run", "minion-1", "test.ping"])?.status.code()
@@ -217,12 +230,15 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
             }
         }
     };
+
     assert_eq!(
         tokio::time::timeout(PATIENCE, ended).await.context("the stream ends with its token")??,
         Some(77)
     );
+
     let listed = world.saltern(&[1], &["audit", "-o", "ndjson", "--limit", "1000"])?;
     ensure!(listed.status.success(), "{}", said(&listed));
+
     let entries: Vec<Value> =
         text(&listed).lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     let found = |actor: &str, action: &str, outcome: &str| {
@@ -232,6 +248,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
         };
         entries.iter().filter(fits).count()
     };
+
     assert_eq!(found("root", "token.create", DONE), 2, "{entries:?}");
     assert!(found("ci", "job.start", DONE) >= 2, "{entries:?}");
     assert_eq!(found("ci", "job.start", "may not reach"), 2, "{entries:?}");
@@ -241,6 +258,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
         let verified = world.saltern(&[number], &["audit", "--verify", "-o", "json"])?;
         ensure!(verified.status.success(), "{}", said(&verified));
     }
+
     Ok(())
 }
 
@@ -248,6 +266,7 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
 fn watched(file: &Path) -> anyhow::Result<Vec<((u64, u64), String)>> {
     let text = std::fs::read_to_string(file)?;
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
+
     let parse = |line: &str| {
         let event: Value = serde_json::from_str(line)?;
         let number =
@@ -286,6 +305,7 @@ async fn wait_for(file: &Path, tag: &str) -> anyhow::Result<()> {
 async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyhow::Result<()> {
     let mut world = World::of(Wish { masters: 3, minions: 2, ..Wish::default() }).await?;
     let told = world.dir.path().join("events");
+
     let sockets: Vec<String> = world
         .cluster
         .fleet
@@ -300,6 +320,7 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
     command.stdout(std::fs::File::create(&told)?).stderr(Stdio::null()).stdin(Stdio::null());
     let mut watcher = Running(command.spawn()?);
     let job = jobs::for_all("test.ping", &[]);
+
     // From the first job on that it hears of, it has to hear of all.
     let mut early = Vec::new();
     let first = eventually(async || {
@@ -311,6 +332,7 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
         early.iter().copied().find(is_told).context("the watcher hears of no job")
     })
     .await?;
+
     let mut all: Vec<JobId> = early.into_iter().skip_while(|jid| *jid != first).collect();
     for round in 0..30 {
         if round == 12 {
@@ -319,13 +341,16 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
         }
         all.push(submitted(&world, &job).await?);
     }
+
     for jid in &all {
         jobs::wait(&mut world.cluster.client_of(&[1, 2]), *jid, PATIENCE).await?;
     }
+
     let last = all.last().context("jobs")?;
     for jid in &all {
         wait_for(&told, &format!("salt/job/{jid}/done")).await?;
     }
+
     ensure!(watcher.0.try_wait()?.is_none(), "the watcher ended");
     let events = watched(&told)?;
     ensure!(
@@ -333,16 +358,19 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
         "out of order, or twice: {events:?}"
     );
     ensure!(!events.iter().any(|(_, tag)| tag == "salt/gap"), "a gap where none has to be");
+
     let mut count: BTreeMap<&str, usize> = BTreeMap::new();
     for (_, tag) in &events {
         *count.entry(tag).or_default() += 1;
     }
+
     for jid in &all {
         for what in ["new", "ret/minion-1", "ret/minion-2", "done"] {
             let tag = format!("salt/job/{jid}/{what}");
             assert_eq!(count.get(tag.as_str()), Some(&1), "{tag}, the last job is {last}");
         }
     }
+
     // A client that comes later reads the same, from where it likes, at any master that is left.
     let ((revision, position), tag) = events.iter().rev().nth(20).context("many events")?;
     let from = format!("{revision}.{position}");
@@ -364,6 +392,7 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
                 "ndjson",
             ],
         )?;
+
         let tags: Vec<String> = text(&again)
             .lines()
             .map(|line| {
@@ -375,6 +404,7 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
             .collect::<anyhow::Result<_>>()?;
         assert_eq!(tags, expect, "behind {from} ({tag}) at master {}", number + 1);
     }
+
     let wrong = world.saltern(&[1], &["event", "watch", "--from", "yesterday"])?;
     ensure!(wrong.status.code() == Some(64) && said(&wrong).contains("4711.0"), "{}", said(&wrong));
     Ok(())

@@ -13,6 +13,7 @@ fn the_demo_loses_its_leader_and_nothing_else() {
     let output = command.output().expect("it starts");
     let told = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{:?}: {told}", output.status);
+
     let report: serde_json::Value =
         serde_json::from_slice(&output.stdout).expect("one JSON document");
     assert_eq!(
@@ -30,6 +31,7 @@ fn the_demo_loses_its_leader_and_nothing_else() {
     for gap in ["write_gap_ms", "minion_gap_ms_p99"] {
         assert!(report[gap].is_f64(), "{gap} is a number: {report}");
     }
+
     for part in [
         "intended: file.managed /etc/shop.conf",
         "8 with changes",
@@ -38,6 +40,7 @@ fn the_demo_loses_its_leader_and_nothing_else() {
     ] {
         assert!(told.contains(part), "{part}: {told}");
     }
+
     // The demo signed in there before it said so.
     let page = report["page"]["address"].as_str().unwrap_or_default();
     assert!(page.starts_with("https://127.") && page.ends_with("/ui/"), "{report}");

@@ -19,6 +19,7 @@ async fn every_documented_difference_is_one() -> anyhow::Result<()> {
     std::fs::remove_dir_all(fleet.minions[2].data())?;
     fleet.start_minion(2)?;
     shell.until("salt-key -l denied | grep minion-3")?;
+
     let (_, list) = between(DIFFERENCES, "## In how they behave", "\n## ")?
         .split_once("\n- ")
         .context("a list")?;
@@ -28,5 +29,6 @@ async fn every_documented_difference_is_one() -> anyhow::Result<()> {
             .with_context(|| format!("no line shows this: {difference}"))?;
         shell.run(line)?;
     }
+
     Ok(())
 }

@@ -69,6 +69,7 @@ async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call(
     for salt in ["salt minion-1", "cd /; umask 077; HOME= LC_ALL=C.UTF-8 salt-call"] {
         let says =
             |words: &str, code, part: &str| shell.says(&format!("{salt} {words}"), code, &[part]);
+
         // The agent has the variables of this test.
         says(
             "cmd.run 'echo $(umask) $PWD $HOME $LC_MESSAGES $LC_ALL$CARGO_PKG_NAME.'",
@@ -100,6 +101,7 @@ async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call(
         } else {
             (1, "runuser")
         };
+
         says(
             "cmd.run 'echo $(id -un) $(id -Gn) $USER $(umask) $A >/dev/stderr' runas=nobody \
              group=daemon 'env={A: a}'",
@@ -107,6 +109,7 @@ async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call(
             part,
         )?;
     }
+
     Ok(())
 }
 
@@ -115,6 +118,7 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
     let world = World::up(1, 1).await?;
     let shell = Shell::of(&world)?;
     let mut client = world.cluster.client(0);
+
     let token = shell.run("saltern token create page --role admin")?;
     let cookie = between(
         &ask(&world, "POST /ui/login HTTP/1.1", &format!("token={token}")).await?,
@@ -129,6 +133,7 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
     let any = r#"([a-z]{1,3}=|[\[{'" -]|[0-9.]{1,20})?([ -~\n\t]|[^\x00\r]){0,12}[\]}'" \n]?"#;
     let mut runner = proptest::test_runner::TestRunner::default();
     let drawn = (0..16).map(|_| any.new_tree(&mut runner).expect("a pattern").current());
+
     let known = [
         "",
         "3.10",
@@ -141,10 +146,12 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
         "--help",
         "\u{7f}\u{9b}\u{202e}",
     ];
+
     for (number, text) in known.map(str::to_owned).into_iter().chain(drawn).enumerate() {
         if text.starts_with("text=") {
             continue;
         }
+
         for (line, pointer) in [
             (
                 r#"saltern run -t 120 -o json minion-1 test.echo -- "$1""#,
@@ -161,6 +168,7 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
             )?)?;
             assert_eq!(document.pointer(pointer), Some(&json!(text)), "{line}");
         }
+
         let typed = query(&[("form_key", form_key), ("arguments", &text.replace('\n', "\r\n"))]);
         let form =
             format!("{typed}&target=minion-1&function=test.echo&split=none&request={number:032}");
@@ -176,6 +184,7 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
             assert_eq!(view.returns.values().next().context("it returned")?.value, json!(text));
         }
     }
+
     Ok(())
 }
 
@@ -186,6 +195,7 @@ async fn every_id_that_was_named_is_accounted_for() -> anyhow::Result<()> {
     shell.run(
         "salt minion-1 mine.send test.ping && saltern key reject minion-2 --include-decided",
     )?;
+
     let reasons = ["web-9", "no minion has this id", "minion-2", "its key is rejected"];
     for (line, code) in [
         ("salt -L $L test.ping --summary", 3),
@@ -205,6 +215,7 @@ async fn every_id_that_was_named_is_accounted_for() -> anyhow::Result<()> {
     ] {
         shell.says(&format!("L=minion-1,minion-2,web-9; {line}"), code, &reasons)?;
     }
+
     shell.says(
         "salt --async -L minion-1,web-9 test.ping",
         3,
@@ -228,6 +239,7 @@ async fn large_results_come_in_pages_and_a_client_that_loses_its_master_names_th
     shell.until(&format!(
         "saltern job why {jid} 2>&1 | grep 'Every targeted minion has answered'"
     ))?;
+
     let page = world
         .cluster
         .client(0)
@@ -247,12 +259,14 @@ async fn large_results_come_in_pages_and_a_client_that_loses_its_master_names_th
     let jid = shell.until("grep -o '[0-9]\\{20\\}' $LAB/jid")?;
     shell.until(&format!("saltern job why {jid} | grep 'still running'"))?;
     world.kill_master(0)?;
+
     judge(
         line,
         &client.wait_with_output()?,
         69,
         &["goes on", &format!("salt-run jobs.lookup_jid {jid}")],
     )?;
+
     Ok(())
 }
 
@@ -271,6 +285,7 @@ async fn scripts_get_one_document_true_exit_codes_and_the_jobs_that_they_ask_for
             json!({"minion-1": true, "minion-2": true})
         );
     }
+
     assert_eq!(document("salt --out=json none test.ping; test $? = 2")?, json!({}));
     let echo = document("salt --out=json --async minion-2 test.echo a")?["jid"].clone();
     shell.says("salt minion-1 mine.update", 1, &["These mine functions failed", "no.such"])?;
@@ -298,6 +313,7 @@ async fn scripts_get_one_document_true_exit_codes_and_the_jobs_that_they_ask_for
             "{filter}"
         );
     }
+
     shell.says(
         "saltern job list --minion $(printf %05000d 0)",
         64,

@@ -11,6 +11,7 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
 
     shell.says("saltern token whoami", 0, &["admin"])?;
     shell.says("saltern --token-file $LAB/token token whoami", 0, &["eve", "viewer"])?;
+
     for given in ["export SALTERN_TOKEN_FILE=$LAB/token", "export SALTERN_TOKEN=$(cat $LAB/token)"]
     {
         shell.says(&format!("{given}; salt-key -L"), 0, &["minion-1"])?;
@@ -45,6 +46,7 @@ async fn a_master_of_another_ca_than_the_named_one_does_nothing() -> anyhow::Res
     let world = World::up(1, 0).await?;
     let other = World::up(1, 0).await?;
     let shell = Shell::of(&world)?;
+
     let options = |world: &World| {
         let file = world.cluster.fleet.masters[0].data().join("ca.pem");
         [
@@ -56,10 +58,12 @@ async fn a_master_of_another_ca_than_the_named_one_does_nothing() -> anyhow::Res
     for option in options(&world) {
         shell.run(&format!("saltern {option} config set job_ttl_ms 1111"))?;
     }
+
     for option in options(&other) {
         let line = format!("saltern {option} config set job_ttl_ms 2222 2>&1");
         shell.says(&line, 77, &["this master belongs to another cluster"])?;
     }
+
     shell.says("saltern config get job_ttl_ms", 0, &["1111"])?;
     shell.says(
         "saltern --ca-file /dev/null key list 2>&1",

@@ -64,10 +64,12 @@ impl Visit {
         self.browser.tab_to("#token")?;
         self.browser.type_in(token.trim())?;
         self.browser.press("Enter")?;
+
         // It was the keys that were asked for.
         self.browser.wait_for("Signed in as")?;
         let title = self.browser.value("document.title")?;
         ensure!(title == "Keys · Saltern", "{title}");
+
         let seen = self.browser.value("document.cookie")?;
         ensure!(seen == "", "a script sees the session: {seen}");
         Ok(())
@@ -99,6 +101,7 @@ impl Visit {
             browser.tab_to(field)?;
             browser.type_in(text)?;
         }
+
         browser.tab_to("main button")?;
         browser.press("Enter")?;
         browser.wait_for("Run it on 4 minions")?;
@@ -127,6 +130,7 @@ impl Visit {
         let shown = browser.value(&format!("{fact}?.nextElementSibling?.textContent"))?;
         let says = shown.as_str().is_some_and(|shown| shown.ends_with(verdict));
         ensure!(says, "the page says {shown}, the report {verdict:?}");
+
         let text = browser.text()?;
         ensure!(text.contains("Write gap ms") && text.contains("Objectives"), "{text}");
         Ok(())
@@ -156,6 +160,7 @@ impl Visit {
         pages.push("/ui/files?environment=base".into());
         pages.push("/ui/mine?function=network.ip_addrs".into());
         pages.push("/ui/run?target=minion-*&function=cmd.run&arguments=uptime".into());
+
         if let Some(job) = job.as_str() {
             pages.extend([
                 job.to_owned(),
@@ -163,11 +168,13 @@ impl Visit {
                 format!("{job}/change?operation=kill"),
             ]);
         }
+
         for (at, page) in pages.iter().enumerate() {
             for (is_dark, width) in [(false, 1280), (true, 1280), (false, 390), (true, 390)] {
                 if dir.is_none() && (is_dark || width != 390) {
                     continue;
                 }
+
                 self.browser.look(is_dark, width)?;
                 self.open(page)?;
                 let wide = self.browser.value("document.documentElement.scrollWidth")?;
@@ -175,6 +182,7 @@ impl Visit {
                     wide.as_u64() <= Some(width.into()),
                     "{page} is {wide} pixels wide on a screen of {width}"
                 );
+
                 if let Some(dir) = &dir {
                     let name: String =
                         page.chars().map(|c| if c.is_alphanumeric() { c } else { '_' }).collect();
@@ -185,6 +193,7 @@ impl Visit {
                 }
             }
         }
+
         self.browser.look(false, 1280)
     }
 
@@ -214,6 +223,7 @@ async fn a_key_is_accepted_and_a_job_watched_through_the_leaders_death_by_keyboa
     let report = drill(&mut world).await?;
     let leader = world.leader(0).await?;
     let own = (leader + 1) % 3;
+
     // A browser is asked in steps that wait: they are this test's own thread's.
     tokio::task::block_in_place(|| {
         let browser = Browser::start()?;
@@ -221,16 +231,19 @@ async fn a_key_is_accepted_and_a_job_watched_through_the_leaders_death_by_keyboa
         visit.sign_in()?;
         visit.browser.wait_for("minion-4")?;
         visit.accept("minion-4")?;
+
         // The page hears of it by itself.
         visit.open("/ui/minions")?;
         visit.browser.wait_for("Connected: 4 of 4 minions")?;
         visit.run()?;
         visit.world.kill_master(leader)?;
+
         // Nothing is loaded by hand from here on.
         visit.browser.wait_for("4 of 4")?;
         visit.browser.wait_for("The job is done.")?;
         let text = visit.browser.text()?;
         ensure!(text.matches("done-by-hand").count() >= 4, "{text}");
+
         visit.require_no_complaints()?;
         visit.open("/ui/")?;
         let name = visit.world.cluster.fleet.masters[leader].name.clone();
@@ -266,6 +279,7 @@ async fn drill(world: &mut World) -> anyhow::Result<ReportSummary> {
         let told = |settings: &serde_json::Value| settings["drills_allowed"] == true;
         world.cluster.wait(number, "the setting to be known", "/v1/config", told).await?;
     }
+
     let cluster =
         client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value.cluster.to_string();
     let reports = world.dir.path().join("reports").display().to_string();
@@ -277,6 +291,7 @@ async fn drill(world: &mut World) -> anyhow::Result<ReportSummary> {
         .kill_on_drop(true);
     let output = command.stdin(std::process::Stdio::null()).output().await?;
     ensure!(matches!(output.status.code(), Some(0 | 1)), "{}", said(&output));
+
     let kept = client.get::<Vec<ReportSummary>>("/v1/drills", "").await?.value;
     kept.into_iter()
         .next()
@@ -289,9 +304,11 @@ async fn start_minions(world: &mut World) -> anyhow::Result<()> {
     for number in 0..=MINIONS {
         world.cluster.fleet.write_minion(number, &ca)?;
     }
+
     for number in 0..MINIONS {
         world.cluster.fleet.start_minion(number)?;
     }
+
     let waiting = |wanted: usize| {
         move |keys: &Vec<KeyView>| {
             keys.iter().filter(|key| key.state == KeyState::Pending).count() == wanted

@@ -16,6 +16,7 @@ async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() ->
     let world = World::up(1, 1).await?;
     let mut writer = world.cluster.client(0);
     let mut reader = world.cluster.client(0);
+
     let submitting = tokio::spawn(async move {
         let mut acknowledged = Vec::new();
         for _ in 0..JOBS {
@@ -25,6 +26,7 @@ async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() ->
         }
         anyhow::Ok(acknowledged)
     });
+
     let mut lists = Vec::new();
     while !submitting.is_finished() {
         let list = reader.get::<JobPage>("/v1/jobs", &format!("limit={JOBS}")).await?;
@@ -33,6 +35,7 @@ async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() ->
             list.value.jobs.iter().map(|job| job.jid).collect::<BTreeSet<_>>(),
         ));
     }
+
     for (written, jid) in submitting.await?? {
         for (named, listed) in lists.iter().filter(|(named, _)| *named >= written) {
             ensure!(
@@ -41,5 +44,6 @@ async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() ->
             );
         }
     }
+
     Ok(())
 }

@@ -86,10 +86,12 @@ impl Fixture {
             }
             self.write(others, 10).await?;
         }
+
         let ending = ending.context("a master with corrupt data goes on running")?;
         let words = ending.said.join("\n");
         self.world.cluster.fleet.masters[master].process = None;
         ensure!(ending.status.code() == Some(65), "it ended with {:?}: {words}", ending.status);
+
         let command = format!(
             "saltern-master rejoin --config {}",
             self.world.cluster.fleet.masters[master].config().display()
@@ -115,6 +117,7 @@ impl Fixture {
             "it runs although it is quarantined: {}",
             said(&again)
         );
+
         let output = self.command(master, &["rejoin"])?;
         ensure!(output.status.code() == Some(0), "{}", said(&output));
         let checked = self.command(master, &["check"])?;
@@ -123,6 +126,7 @@ impl Fixture {
             "what came into place is not sound: {}",
             said(&checked)
         );
+
         self.world.start_master(master)?;
         self.world.cluster.wait_for_voters(3).await?;
         self.holds(master).await?;
@@ -163,6 +167,7 @@ impl Fixture {
             "{what}: {}",
             said(&checked)
         );
+
         self.refuses(master, &others).await.with_context(|| what.to_owned())?;
         self.write(&others, 5).await.with_context(|| format!("{what}: the others go on"))?;
         let name = self.world.cluster.fleet.masters[master].name.clone();
@@ -179,6 +184,7 @@ impl Fixture {
         for number in 0..3 {
             self.holds(number).await.with_context(|| what.to_owned())?;
         }
+
         Ok(())
     }
 }
@@ -192,6 +198,7 @@ fn newest(dir: &Path, ending: &str) -> anyhow::Result<PathBuf> {
             found.push((entry.file_name(), entry.path()));
         }
     }
+
     found.sort();
     found
         .pop()
@@ -256,9 +263,11 @@ async fn whatever_of_the_log_is_not_what_was_written_is_noticed_and_the_master_c
         ("the MANIFEST of the log", 2, |data| flip(&manifest(&data.join("log"))?, 500)),
         ("the mark is gone", 1, |data| Ok(std::fs::remove_file(data.join("mark"))?)),
     ];
+
     for (what, master, harm) in faults {
         fixture.suffers(what, master, harm).await?;
     }
+
     Ok(())
 }
 
@@ -281,6 +290,7 @@ async fn damaged_tables_a_log_from_yesterday_and_a_first_master_are_no_exception
     copy(&fixture.data(0).join("log"), &fixture.world.dir.path().join("yesterday"))?;
     fixture.world.start_master(0)?;
     fixture.world.cluster.wait_for_voters(3).await?;
+
     fixture
         .suffers("the log of yesterday", 0, |data| {
             let world = data.ancestors().nth(2).context("the directory of the world")?;

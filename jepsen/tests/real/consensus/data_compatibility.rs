@@ -45,6 +45,7 @@ impl Fixture {
         let unpacked =
             Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(home.path()).output()?;
         ensure!(unpacked.status.success(), "{}", said(&unpacked));
+
         let config = home.path().join("master.yaml");
         let text =
             std::fs::read_to_string(&config)?.replace("FOLDER", &home.path().display().to_string());
@@ -106,6 +107,7 @@ impl Fixture {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
+
         let waited = tokio::time::timeout(PATIENCE, look).await;
         waited.with_context(|| format!("waited for {what}; last seen: {seen}"))
     }
@@ -162,6 +164,7 @@ async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_
             let found = fixture.ask(&["job", "show", jid])?;
             ensure!(holds(&found, job), "{name}: the job {jid} was {job} and is {found}");
         }
+
         for (noun, words) in [("keys", ["key", "list"]), ("config", ["config", "get"])] {
             let found = fixture.ask(&words)?;
             ensure!(
@@ -170,8 +173,10 @@ async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_
                 expected[noun]
             );
         }
+
         // It is of this version from here on.
         fixture.wait("the feature level to rise", |status| status["level"] == LEVEL).await?;
+
         let set = Command::new(&fixture.binaries.cli)
             .args(["config", "set", "snapshot_mib_per_second", "17"])
             .env(
@@ -180,6 +185,7 @@ async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_
             )
             .output()?;
         ensure!(set.status.success(), "{name}: a setting of this level: {}", said(&set));
+
         fixture.stop().await?;
         fixture.require_sound().with_context(|| format!("{name}: after"))?;
         fixture.start()?;
@@ -192,6 +198,7 @@ async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_
         );
         fixture.stop().await?;
     }
+
     Ok(())
 }
 
@@ -200,6 +207,7 @@ async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_i
 -> anyhow::Result<()> {
     let archives = fixtures()?;
     let mut fixture = Fixture::unpack(&archives[0], "127.201.9.1")?;
+
     let data = fixture.home.path().join("data");
     let current = std::fs::read_to_string(data.join("state/CURRENT"))?;
     let live = data.join("state").join(current.split(' ').next().context("a name")?);
@@ -214,6 +222,7 @@ async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_i
         kv.write(batch)?;
         kv.flush()?;
     }
+
     let checked = fixture.master("check").output()?;
     ensure!(checked.status.code() == Some(78), "{}", said(&checked));
     ensure!(
@@ -221,11 +230,13 @@ async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_i
         "{}",
         said(&checked)
     );
+
     fixture.start()?;
     let mut process = fixture.process.take().context("it was started")?;
     let ended = tokio::task::spawn_blocking(move || process.wait()).await??;
     let words = fixture.said();
     ensure!(ended.code() == Some(78), "it ended with {ended}: {words}");
+
     let needs = format!("feature level {}", LEVEL + 1);
     let knows = format!("knows up to level {LEVEL}");
     for part in [
@@ -236,6 +247,7 @@ async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_i
     ] {
         ensure!(words.contains(part), "{part:?} is not said: {words}");
     }
+
     ensure!(!data.join("quarantine").exists(), "it was called corrupt: {words}");
     Ok(())
 }

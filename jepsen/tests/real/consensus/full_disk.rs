@@ -70,6 +70,7 @@ impl Fixture {
         let output = self.world.saltern(&[master], &["config", "set", "job_ttl_ms", "70000"])?;
         let words = said(&output);
         ensure!(output.status.code() == Some(75), "{words}");
+
         let member = &self.world.cluster.fleet.masters[master];
         for word in [
             &format!("the disk of {} is exhausted", member.name),
@@ -104,6 +105,7 @@ impl Fixture {
             if leader == wanted {
                 return Ok(());
             }
+
             self.world.kill_master(leader)?;
             self.write(&[wanted], 1).await?;
             self.world.start_master(leader)?;
@@ -129,6 +131,7 @@ async fn a_master_below_its_reserve_refuses_by_name_and_the_others_go_on() -> an
     fixture.world.kill_master(1)?;
     let config = fixture.world.cluster.fleet.masters[1].config();
     let text = std::fs::read_to_string(&config)?;
+
     // More than any disk has free.
     std::fs::write(&config, text.replace("disk_reserve_mib: 32", "disk_reserve_mib: 1000000000"))?;
     fixture.world.start_master(1)?;
@@ -137,11 +140,13 @@ async fn a_master_below_its_reserve_refuses_by_name_and_the_others_go_on() -> an
     for number in [0, 2] {
         fixture.holds(number).await?;
     }
+
     let metrics = fixture.world.cluster.fleet.masters[1]
         .process
         .as_mut()
         .and_then(|process| process.ending());
     ensure!(metrics.is_none(), "it ended: {metrics:?}");
+
     // It took nothing meanwhile, and takes everything once the reserve is what the disk can give.
     fixture.world.kill_master(1)?;
     std::fs::write(&config, text)?;
@@ -184,6 +189,7 @@ impl Volume {
         for _ in 0..free.saturating_sub(LEFT_BYTES) / block.len() as u64 {
             std::io::Write::write_all(&mut &file, &block)?;
         }
+
         file.sync_all()?;
         Ok(ballast)
     }
@@ -232,6 +238,7 @@ fn in_namespace(test: &str) -> anyhow::Result<Option<()>> {
     if namespace::is_inside() {
         return Ok(None);
     }
+
     let may = |output: std::io::Result<std::process::Output>| {
         output.is_ok_and(|output| output.status.success())
     };
@@ -252,6 +259,7 @@ async fn a_full_disk_refuses_by_name_and_recovers_and_one_that_takes_nothing_end
     if in_namespace(name)?.is_some() {
         return Ok(());
     }
+
     let mut fixture = Fixture::new().await?;
     fixture.write(&[0, 1, 2], 5).await?;
     let volume = move_to_small_disk(&mut fixture).await?;
@@ -262,6 +270,7 @@ async fn a_full_disk_refuses_by_name_and_recovers_and_one_that_takes_nothing_end
     fixture.until_refused_by_name(1).await?;
     fixture.write(&[0, 2], 20).await?;
     ensure!(fixture.world.leader(0).await? != 1, "a master without room does not lead");
+
     fixture.is_refused_by_name(1)?;
     std::fs::remove_file(ballast)?;
     fixture.holds(1).await?;
@@ -281,9 +290,11 @@ async fn takes_nothing(fixture: &mut Fixture, volume: &Volume) -> anyhow::Result
     fixture.write(&[0, 2], 5).await?;
     let (code, words) = fixture.ends(1).await?;
     ensure!(code == Some(74) && words.contains(&data), "{code:?}: {words}");
+
     fixture.world.start_master(1)?;
     let (code, words) = fixture.ends(1).await?;
     ensure!(code == Some(74) && words.contains(&data), "at the start {code:?}: {words}");
+
     fixture.write(&[0, 2], 5).await?;
     volume.unmount()?;
     volume.mount()?;
@@ -292,6 +303,7 @@ async fn takes_nothing(fixture: &mut Fixture, volume: &Volume) -> anyhow::Result
     for number in 0..3 {
         fixture.holds(number).await?;
     }
+
     Ok(())
 }
 
@@ -304,7 +316,9 @@ async fn a_full_disk_under_a_frozen_master_needs_nothing_but_room() -> anyhow::R
     {
         return Ok(());
     }
+
     let mut fixture = Fixture::new().await?;
+
     // Upkeep writes the tables of jobs only.
     fixture.world.cluster.add_minions(&mut |_| {}).await?;
     let volume = move_to_small_disk(&mut fixture).await?;
@@ -312,9 +326,11 @@ async fn a_full_disk_under_a_frozen_master_needs_nothing_but_room() -> anyhow::R
         .await?;
     let process = fixture.world.cluster.fleet.masters[1].process.take().context("it runs")?;
     ensure!(process.freeze_whole(PATIENCE).await, "it does not stand still");
+
     let ballast = volume.fill()?;
     fixture.write(&[0, 2], 20).await?;
     tokio::time::sleep(FROZEN).await;
+
     // To the last byte, and last of all: the file system gives back room when it writes what it had
     // delayed.
     let mut rest = std::fs::File::options().append(true).open(&ballast)?;

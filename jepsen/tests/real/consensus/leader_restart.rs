@@ -21,9 +21,11 @@ async fn a_leader_that_comes_back_does_not_lead_on_in_its_old_term() -> anyhow::
     for number in 0..3 {
         world.kill_master(number)?;
     }
+
     for number in [leader, (leader + 1) % 3, (leader + 2) % 3] {
         world.start_master(number)?;
     }
+
     for number in 0..3 {
         let status = world.cluster.wait_for_serving(number, Duration::from_secs(30)).await?;
         assert!(
@@ -33,5 +35,6 @@ async fn a_leader_that_comes_back_does_not_lead_on_in_its_old_term() -> anyhow::
             status.term
         );
     }
+
     Ok(())
 }

@@ -29,6 +29,7 @@ fn holds(mix: &str, seed: u32, more: &[&str]) {
     let err = String::from_utf8_lossy(&output.stderr);
     println!("{out}");
     assert!(output.status.success(), "{mix}: {}\n{err}", output.status);
+
     let summary: serde_json::Value =
         serde_json::from_str(out.lines().last().unwrap_or_default()).expect("a summary");
     assert_eq!(summary["verdict"], "pass", "{err}");

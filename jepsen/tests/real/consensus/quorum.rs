@@ -15,12 +15,14 @@ async fn two_of_three_masters_gone_writes_are_refused_reads_say_they_are_stale_a
         world.cluster.fleet.write_minion(number, &pin)?;
         world.cluster.fleet.start_minion(number)?;
     }
+
     world
         .cluster
         .wait(0, "four pending keys", "/v1/keys", |keys: &Vec<KeyView>| keys.len() == 4)
         .await?;
     let accepted = world.saltern(&[0], &["key", "accept", "minion-[123]"])?;
     assert_eq!(accepted.status.code(), Some(0), "{}", said(&accepted));
+
     world.cluster.wait_for_connected(0, 3).await?;
     let leader = world.leader(0).await?;
     let left = (leader + 1) % 3;
@@ -28,6 +30,7 @@ async fn two_of_three_masters_gone_writes_are_refused_reads_say_they_are_stale_a
     for number in (0..3).filter(|number| *number != left) {
         world.kill_master(number)?;
     }
+
     for arguments in [vec!["run", "*", "test.ping"], vec!["key", "accept", "minion-4"]] {
         let output = world.saltern(&[left], &arguments)?;
         assert_eq!(output.status.code(), Some(75), "{arguments:?}: {}", said(&output));
@@ -37,6 +40,7 @@ async fn two_of_three_masters_gone_writes_are_refused_reads_say_they_are_stale_a
             said(&output)
         );
     }
+
     let listed = world.saltern(&[left], &["job", "list"])?;
     assert_eq!(listed.status.code(), Some(0), "{}", said(&listed));
     assert!(
@@ -68,6 +72,7 @@ async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot(
     let leader = world.leader(0).await?;
     let away = (leader + 1) % 3;
     world.kill_master(away)?;
+
     let mut client = world.cluster.client_of(&[leader, (leader + 2) % 3]);
     for value in 60_000..60_700_u64 {
         // On a busy machine two masters out of three may lose each other for a moment; the write is
@@ -81,11 +86,13 @@ async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot(
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
     }
+
     world.start_master(away)?;
     let caught_up = |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(60_699);
     world.cluster.wait(away, "the newest setting", "/v1/config", caught_up).await?;
     let log = std::fs::read_to_string(world.cluster.fleet.masters[away].dir.join("log"))?;
     assert!(log.contains("installed a snapshot"), "it came by snapshot, not by the log:\n{log}");
+
     let view = jobs::run(
         &mut world.cluster.client(away),
         &jobs::for_all("test.ping", &[]),
@@ -107,6 +114,7 @@ async fn the_first_status_after_the_loss_of_a_master_shows_no_tolerance() -> any
         } else {
             world.kill_master(lost)?;
         }
+
         for asked in (0..3).filter(|asked| *asked != lost) {
             let status = world
                 .cluster
@@ -120,10 +128,12 @@ async fn the_first_status_after_the_loss_of_a_master_shows_no_tolerance() -> any
                 "{status:?}"
             );
         }
+
         match &world.cluster.fleet.masters[lost].process {
             Some(frozen) => frozen.thaw(),
             None => world.start_master(lost)?,
         }
     }
+
     Ok(())
 }

@@ -27,6 +27,7 @@ async fn far_apart(master_extra: &str) -> anyhow::Result<World> {
     let regions = ["eu", "us", "ap"].map(str::to_owned).to_vec();
     let mut distances = Distances::equal(ROUND_TRIP);
     distances.set("us", "ap", 2 * ROUND_TRIP + Duration::from_millis(20));
+
     let distances = Some(distances);
     World::of(Wish {
         masters: 3,
@@ -61,6 +62,7 @@ async fn until(
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
+
     let found = tokio::time::timeout(within, look).await;
     found.map_err(|_| anyhow::anyhow!("waited {within:?} for {what} in vain; last seen: {seen}"))
 }
@@ -98,6 +100,7 @@ fn is_measured(status: &ClusterStatus) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result<()> {
     let clock = SystemClock::new();
+
     // The configuration says nothing about distance: the first master begins as in one site, and
     // all of them start anew, one after the other, once it is known how far they are apart.
     let mut world = far_apart("preferred_region: eu\n").await?;
@@ -111,6 +114,7 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
         .client(0)
         .put::<_, Value>("/v1/config/preferred_region_seconds", &Value::from(3))
         .await?;
+
     let patience = Duration::from_secs(90);
     for asked in 1..3 {
         let slower =
@@ -120,6 +124,7 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
         // start, nothing of the links.
         assert_eq!(voters(&slower), 3);
     }
+
     // The last one handed over before it started anew; its region gets the leadership back.
     let settled =
         |status: &ClusterStatus| runs_geo(status) && is_measured(status) && leads_in(status, "eu");
@@ -137,6 +142,7 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     // the farthest two 220 ms apart, a busy machine may measure that none of them does.
     let refused = world.saltern(&[0], &["config", "set", "profile", "lan"])?;
     assert_eq!(refused.status.code(), Some(64), "{}", said(&refused));
+
     let fitting = ["set the profile geo", "at most 250 ms is supported"];
     assert!(fitting.iter().any(|fitting| said(&refused).contains(fitting)), "{}", said(&refused));
 
@@ -150,10 +156,12 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
         write(&mut client).await?;
         commits.push(clock.monotonic() - began);
     }
+
     commits.sort();
     load.has_written(15).await?;
     load.end().await;
     assert!(commits[0] >= ROUND_TRIP, "a majority is a round trip away: {commits:?}");
+
     let after_load = status(&world, 0).await?;
     assert_eq!(
         (after_load.term, &after_load.leader),
@@ -163,12 +171,15 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
 
     // What would the loss of the leader's region mean? And what does it?
     let forecast = foretold(&world.cluster, "eu").await?;
+
     // How near the gap comes to it, the bench measures.
     let (least, most) = forecast.write_gap_ms.expect("two of three are a majority");
     assert!(0 < least && least <= most, "{forecast:?}");
+
     let candidates: Vec<_> =
         forecast.after.candidates.iter().map(|one| one.name.as_str()).collect();
     assert_eq!(candidates, ["master-2", "master-3"]);
+
     let watch = WriteProbe::start(world.cluster.client_of(&[1, 2]), clock.clone());
     watch.has_written(3).await?;
     world.kill_master(0)?;
@@ -178,6 +189,7 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
         "write gap {gap:?}, foretold {:?} ms; commit p50 {:?}",
         forecast.write_gap_ms, commits[7]
     );
+
     // Reads that a majority confirms, and a leader that stays while nothing is written: its
     // heartbeats are heard.
     let led = world
@@ -187,6 +199,7 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
         .await?
         .value;
     tokio::time::sleep(Duration::from_secs(6)).await;
+
     let rested = world
         .cluster
         .client(2)
@@ -229,6 +242,7 @@ async fn with_a_far_master(dir: &std::path::Path) -> anyhow::Result<Cluster> {
         master_extra: "profile: lan\n".into(),
         ..Plan::default()
     };
+
     let mut fleet = Fleet::lay_out(plan)?;
     let ca_fingerprint = fleet.init()?;
     fleet.start_master(0)?;
@@ -240,6 +254,7 @@ async fn with_a_far_master(dir: &std::path::Path) -> anyhow::Result<Cluster> {
         cluster.fleet.join(number, &token)?;
         cluster.fleet.start_master(number)?;
     }
+
     Ok(cluster)
 }
 
@@ -248,6 +263,7 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
 -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
     let mut cluster = with_a_far_master(dir.path()).await?;
+
     let role = |status: &ClusterStatus, name: &str| {
         status
             .members
@@ -255,6 +271,7 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
             .find(|member| member.name == name)
             .map(|member| (member.role.clone(), member.state))
     };
+
     let settled = |status: &ClusterStatus| {
         role(status, "master-2").is_some_and(|(role, _)| role == "follower" || role == "leader")
             && role(status, "master-3") == Some(("learner".into(), MasterState::Active))
@@ -268,6 +285,7 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
     let minion = &cluster.fleet.minions[0];
     let far = &cluster.fleet.masters[2];
     std::fs::create_dir_all(&minion.dir)?;
+
     let port = cluster.fleet.ports().session;
     let pin = &cluster.ca_fingerprint;
     let data = minion.data();
@@ -277,6 +295,7 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
         far.address,
         data.display()
     );
+
     std::fs::write(minion.config(), config)?;
     cluster.fleet.start_minion(0)?;
     let pending = |keys: &Vec<KeyView>| keys.len() == 1;
@@ -292,9 +311,11 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
     let job = jobs::job(TargetKind::Glob, "*", "test.ping", &[]);
     let view = jobs::run(&mut cluster.client(0), &job, Duration::from_secs(30)).await?;
     assert_eq!(view.returns.len(), 1, "{view:?}");
+
     // And so does one that the learner took.
     let view = jobs::run(&mut cluster.client(2), &job, Duration::from_secs(30)).await?;
     assert_eq!(view.returns.len(), 1, "{view:?}");
+
     eventually(async || {
         let keys = cluster.client(2).get::<Vec<KeyView>>("/v1/keys", "consistent=true").await?;
         anyhow::ensure!(
@@ -308,6 +329,7 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
     // Without the voters its answers say how old they are.
     cluster.fleet.masters[0].process.take().map(saltern_lab::fleet::process::Process::kill);
     cluster.fleet.masters[1].process.take().map(saltern_lab::fleet::process::Process::kill);
+
     let stale = async {
         loop {
             if let Ok(keys) = cluster.client(2).get::<Vec<KeyView>>("/v1/keys", "").await
@@ -318,6 +340,7 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
+
     let keys = tokio::time::timeout(Duration::from_secs(20), stale).await?;
     assert_eq!(keys.value.len(), 1);
     assert!(cluster.client(2).get::<Vec<KeyView>>("/v1/keys", "consistent=true").await.is_err());
@@ -343,6 +366,7 @@ async fn a_read_that_has_to_be_current_fails_without_a_majority_and_others_say_t
         let output = world.saltern(&[2], &[&["--consistent"][..], verb].concat())?;
         assert!(output.status.success(), "{verb:?}: {}", said(&output));
     }
+
     world.kill_master(0)?;
     world.kill_master(1)?;
     let cut_off = until(&world, 2, "the loss to be noticed", Duration::from_secs(30), |status| {
@@ -350,6 +374,7 @@ async fn a_read_that_has_to_be_current_fails_without_a_majority_and_others_say_t
     })
     .await?;
     assert_eq!(cut_off.failure_tolerance, 0);
+
     for verb in [
         &["key", "list"][..],
         &["job", "list"],
@@ -366,6 +391,7 @@ async fn a_read_that_has_to_be_current_fails_without_a_majority_and_others_say_t
             said(&stale)
         );
     }
+
     let stale = json(&["--as-of", "-o", "json", "config", "get"], &world)?;
     assert!(stale["stale_ms"].as_u64().is_some_and(|ms| ms > 0), "{stale}");
     let people = world.saltern(&[2], &["--as-of", "key", "list"])?;

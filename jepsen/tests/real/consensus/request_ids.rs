@@ -60,6 +60,7 @@ async fn one_caller_never_gets_the_answer_of_another() -> anyhow::Result<()> {
         let line = format!("saltern {command} --request-id {id} 2>&1");
         shell.says(&line, 64, &["this command sends no such write: leave it out"])?;
     }
+
     Ok(())
 }
 
@@ -108,11 +109,13 @@ async fn every_write_finds_its_answer_at_another_master_and_refuses_a_different_
         ),
         same("POST /v1/cluster/members", member("drain"), member("undrain")),
     ];
+
     let mut faults = Vec::new();
     for (id, (line, body, other_line, other_body)) in (1..).zip(&writes) {
         let first = write(&world, 0, id, line, body)
             .await
             .map_err(|error| anyhow::anyhow!("{line}: {error}"))?;
+
         // The second master has to have applied the first attempt for the refusal of a request that
         // proposes nothing.
         world.cluster.client(1).get::<Value>("/v1/config", "consistent=true").await?;
@@ -130,6 +133,7 @@ async fn every_write_finds_its_answer_at_another_master_and_refuses_a_different_
             faults.push(format!("the retry of {line}: {retry:?} after {first}"));
         }
     }
+
     ensure!(faults.is_empty(), "{faults:#?}");
     Ok(())
 }

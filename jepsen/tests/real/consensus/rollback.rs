@@ -42,11 +42,13 @@ impl Fixture {
             }
             acknowledged
         });
+
         world.kill_master(1)?;
         let mut fixture = Self { world, acknowledged: Vec::new(), load, stop };
         let copied =
             Command::new("cp").arg("-a").arg(fixture.data()).arg(fixture.copy()).output()?;
         ensure!(copied.status.success(), "{}", said(&copied));
+
         fixture.world.start_master(1)?;
         fixture.world.cluster.wait_for_voters(3).await?;
         Ok(fixture)
@@ -76,6 +78,7 @@ impl Fixture {
                 if let Some(ended) = self.world.cluster.fleet.first_dead() {
                     anyhow::bail!("{ended}");
                 }
+
                 match jobs::submit(
                     &mut self.world.cluster.client(master),
                     &jobs::for_all("test.ping", &[]),
@@ -87,6 +90,7 @@ impl Fixture {
                 }
             }
         };
+
         let written = tokio::time::timeout(SETTLE, submit).await;
         self.acknowledged
             .push(written.with_context(|| format!("master {} takes no job", master + 1))??);
@@ -98,6 +102,7 @@ impl Fixture {
         self.world.cluster.wait_for_voters(3).await?;
         self.stop.cancel();
         self.acknowledged.extend(self.load.await?);
+
         for master in 0..3 {
             self.world.cluster.wait_for_serving(master, SETTLE).await?;
             let mut client = self.world.cluster.client(master);
@@ -106,6 +111,7 @@ impl Fixture {
                 held.with_context(|| format!("master {} has lost the job {jid}", master + 1))?;
             }
         }
+
         println!("{} jobs were acknowledged", self.acknowledged.len());
         Ok(())
     }
@@ -141,6 +147,7 @@ async fn an_older_copy_and_a_lagging_master_do_not_elect_each_other() -> anyhow:
     let mut fixture = Fixture::new().await?;
     fixture.world.kill_master(2)?;
     fixture.put_back_after(AGE).await?;
+
     // The only master that remembers leads no more, and is the slowest to stand.
     fixture.world.kill_master(0)?;
     let config = fixture.world.cluster.fleet.masters[0].config();
@@ -169,6 +176,7 @@ async fn a_copy_from_before_a_change_of_voters_is_dealt_a_new_share_of_the_cas_k
         ensure!(changed.status.success(), "{}", said(&changed));
         fixture.world.cluster.wait_for_voters(voters).await?;
     }
+
     fixture.put_back_after(Duration::ZERO).await?;
     fixture.world.start_master(1)?;
     crate::security::ca_key_shares::wait_for_key(&fixture.world, &[0, 1]).await?;

@@ -58,6 +58,7 @@ async fn until(what: &str, mut met: impl FnMut() -> anyhow::Result<bool>) -> any
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
+
     tokio::time::timeout(PATIENCE, look)
         .await
         .with_context(|| format!("waited for {what} in vain"))?
@@ -98,16 +99,19 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
         let view = jobs::run(&mut world.cluster.client(0), &job, PATIENCE).await?;
         ensure!(view.returns.len() == 1, "{:?}", view.missing);
     }
+
     let leader = world.leader(0).await?;
     let away = (leader + 1) % 3;
     let others: Vec<usize> = (0..3).filter(|number| *number != away).collect();
     set(&world, &others, "snapshot_mib_per_second", 2).await?;
     world.kill_master(away)?;
+
     // The log goes on without it, and is purged.
     let applied = figure(&world, leader, "saltern_raft_applied_index")?;
     for value in 1..=500 {
         set(&world, &others, "job_ttl_ms", 60_000 + value).await?;
     }
+
     until("a snapshot behind which the log is gone", || {
         Ok(figure(&world, leader, "saltern_snapshot_index")? > applied + 100.0)
     })
@@ -133,12 +137,14 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
             anyhow::Ok(value)
         })
     };
+
     world.start_master(away)?;
     let data = world.cluster.fleet.masters[away].data();
     until("a part of the snapshot", || Ok(arrived(&data) >= ARRIVED_BYTES)).await?;
     world.kill_master(away)?;
     let here = arrived(&data);
     world.start_master(away)?;
+
     // Those to a master that is away are not answered; from here on all three are there.
     let unanswered = figure(&world, leader, "saltern_heartbeats_unanswered_total")?;
     until("the rest to be announced", || Ok(log_of(&world, away).contains("receiving a snapshot")))
@@ -162,6 +168,7 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
         last == written.load(Ordering::Relaxed) && last > 100_000,
         "the writer wrote up to {last}"
     );
+
     let newest = move |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(last);
     world.cluster.wait(away, "the newest value", "/v1/config", newest).await?;
     let after =
@@ -174,6 +181,7 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
         longest * 1e3,
         limit * 1e3
     );
+
     // Where the machine let heartbeats be in time, there was no reason for an election.
     let same = (after.term, &after.leader) == (status.term, &status.leader);
     ensure!(same || late > 0.0 || longest >= limit, "an election without a reason: {after:?}");
@@ -188,8 +196,10 @@ async fn a_few_large_entries_do_not_fill_the_disk_before_a_snapshot_is_due() -> 
     let job = jobs::job(TargetKind::Glob, "*", "cmd.run", &[words.into()]);
     let view = jobs::run(&mut world.cluster.client(0), &job, PATIENCE).await?;
     ensure!(view.returns.len() == 1, "{:?}", view.missing);
+
     let entries = figure(&world, 0, "saltern_raft_applied_index")?;
     ensure!(entries < 1000.0, "{entries} entries would be enough for a snapshot by themselves");
+
     until("a snapshot, and the log to be short", || {
         let index = figure(&world, 0, "saltern_snapshot_index")?;
         let log = figure(&world, 0, "saltern_raft_log_bytes")?;
@@ -234,11 +244,13 @@ async fn a_master_whose_state_is_not_that_of_the_others_stops_and_comes_back() -
     let jid = jobs::run(&mut world.cluster.client(0), &job, PATIENCE).await?.summary.jid;
     let odd = (world.leader(0).await? + 1) % 3;
     let others: Vec<usize> = (0..3).filter(|number| *number != odd).collect();
+
     // Its tables are on the disk once a snapshot was made.
     let before = figure(&world, odd, "saltern_raft_applied_index")?;
     for value in 1..=100 {
         set(&world, &[0, 1, 2], "job_ttl_ms", 60_000 + value).await?;
     }
+
     until("a snapshot at the one that is to be odd", || {
         Ok(figure(&world, odd, "saltern_snapshot_index")? > before)
     })
@@ -258,6 +270,7 @@ async fn a_master_whose_state_is_not_that_of_the_others_stops_and_comes_back() -
     let words = ending.said.join("\n");
     world.cluster.fleet.masters[odd].process = None;
     ensure!(ending.status.code() == Some(65), "it ended with {:?}: {words}", ending.status);
+
     for part in [
         "differs from the one on which a majority agrees",
         "is quarantined",
@@ -265,12 +278,14 @@ async fn a_master_whose_state_is_not_that_of_the_others_stops_and_comes_back() -
     ] {
         ensure!(words.contains(part), "{part:?} is not said: {words}");
     }
+
     for master in &others {
         let mut client = world.cluster.client(*master);
         let view: JobView = client.get(&format!("/v1/jobs/{jid}"), "").await?.value;
         let value = view.returns.values().next().context("its return")?.value.clone();
         ensure!(value.to_string().contains("right"), "master {} serves {value}", master + 1);
     }
+
     set(&world, &others, "job_ttl_ms", 70_000).await?;
 
     let rejoined = command(&world, odd, &["rejoin"])?;

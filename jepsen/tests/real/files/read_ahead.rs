@@ -51,6 +51,7 @@ async fn reads_wait_for_a_slow_minion_instead_of_overflowing_its_send_queue() ->
     let FileAnswer::Revisions(revisions) = next_answer(&mut session).await? else {
         bail!("no revisions")
     };
+
     let revision = revisions.files.into_values().next().context("no environment")?;
 
     // The pause gives a master that would read all parts at once the time to do so.
@@ -59,11 +60,13 @@ async fn reads_wait_for_a_slow_minion_instead_of_overflowing_its_send_queue() ->
         let read = Read { revision, objects, offset: 0, length: FETCH_PART_BYTES_MAX };
         ask(&mut session, sequence, FileCall::Read(read)).await?;
     }
+
     tokio::time::sleep(Duration::from_secs(2)).await;
 
     for _ in 0..READS {
         let FileAnswer::Parts(parts) = next_answer(&mut session).await? else { bail!("no parts") };
         assert_eq!(parts[0].body.len(), FETCH_PART_BYTES_MAX);
     }
+
     Ok(())
 }

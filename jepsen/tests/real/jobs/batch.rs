@@ -46,6 +46,7 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
 -> anyhow::Result<()> {
     let mut world = World::up(3, MINIONS).await?;
     let file = world.dir.path().join("marks");
+
     // Minions beyond a number wait, so that the batch is under way at each step below on any
     // machine.
     let limit = world.dir.path().join("limit");
@@ -57,6 +58,7 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
         "place=$(grep -c start {marks}); while sleep 0.3 && [ -e {allowed} ]; \
          do [ $place -gt 0$(cat {allowed}) ] || break; done"
     );
+
     let script = execution_log::record(&file, &wait);
     let mut terminal = Command::new(&world.cluster.fleet.binaries().cli)
         .args(["run", "*", "-b", "10%", "cmd.run", &script])
@@ -82,6 +84,7 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     until("it to go on", async || Ok(started(&file)? >= begun + WIDTH)).await?;
     let paused = world.saltern(&survivors, &["job", "pause", &jid.to_string()])?;
     ensure!(paused.status.success(), "{}", said(&paused));
+
     allow(MINIONS)?;
     until("those who have it to be through", async || {
         stands(&jobs::look_up(&mut client, jid).await?)
@@ -91,6 +94,7 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     let view = jobs::look_up(&mut client, jid).await?;
     let batch = stands(&view)?;
     ensure!(batch.status.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
+
     let begun = started(&file)?;
     ensure!(begun + batch.held as usize == MINIONS, "{begun} began, {batch:?}");
     let resumed = world.saltern(&survivors, &["job", "resume", &jid.to_string()])?;
@@ -99,6 +103,7 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     let view = jobs::wait(&mut client, jid, SETTLE).await?;
     ensure!(view.returns.len() == MINIONS && view.missing.is_empty(), "{:?}", view.missing);
     ensure!(view.returns.values().all(|returned| returned.success), "{:?}", view.returns);
+
     let begun = started(&file)?;
     ensure!(begun == MINIONS, "it began {begun} times on {MINIONS} minions");
     overlap::check(&jid.to_string(), WIDTH as u64, &execution_log::read(&file)?)?;
@@ -109,6 +114,7 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
         &["run", "*", "-b", "2", "--failhard", "cmd.run", "exit 3", "-o", "json"],
     )?;
     ensure!(failing.status.code() == Some(1), "{}", said(&failing));
+
     let document: serde_json::Value = serde_json::from_slice(&failing.stdout)?;
     let missing = document["missing"].as_array().context("those who are missing")?;
     ensure!(missing.len() >= MINIONS - 2 * WIDTH, "{document}");

@@ -43,6 +43,7 @@ impl Stage {
             }
             anyhow::Ok(())
         };
+
         tokio::time::timeout(SETTLE, look)
             .await
             .with_context(|| format!("waited for {count} to begin {jid}"))?
@@ -87,6 +88,7 @@ impl Stage {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
+
         tokio::time::timeout(SETTLE, look)
             .await
             .with_context(|| format!("waited for {jid} to be {what}"))
@@ -119,6 +121,7 @@ async fn batches_over_three_hundred_minions_outlive_leaders_and_terminals() -> a
     what_operators_decide_outlives_the_leader(&mut stage).await?;
     let figures = stage.swarm.figures().await?;
     ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
+
     stage.swarm.quit().await?;
     Ok(())
 }
@@ -131,6 +134,7 @@ async fn a_tenth_at_a_time_to_the_end(stage: &mut Stage) -> anyhow::Result<()> {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()?;
+
     let opened = async {
         loop {
             let page = stage
@@ -146,17 +150,20 @@ async fn a_tenth_at_a_time_to_the_end(stage: &mut Stage) -> anyhow::Result<()> {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
+
     let jid =
         tokio::time::timeout(SETTLE, opened).await.context("waited for the job to be opened")??;
     stage.begun(jid, 2 * WIDTH).await?;
     terminal.kill()?;
     terminal.wait()?;
     let killed = stage.kill_leader().await?;
+
     // On a very busy machine that may be all of them; batch.rs holds its minions back.
     let begun = stage.mark(jid).await?.count;
     let view = stage.done(killed, jid).await?;
     ensure!(view.returns.len() == MINIONS && view.missing.is_empty(), "{:?}", view.missing);
     ensure!(view.returns.values().all(|returned| returned.success));
+
     let mark = stage.mark(jid).await?;
     println!(
         "{} of {MINIONS} ran it in {:.1} s, {} at one time at most; \
@@ -165,6 +172,7 @@ async fn a_tenth_at_a_time_to_the_end(stage: &mut Stage) -> anyhow::Result<()> {
         (mark.last_us - mark.first_us) as f64 / 1e6,
         mark.most
     );
+
     ensure!(mark.count == MINIONS as u64, "it began {} times on {MINIONS} minions", mark.count);
     ensure!(mark.most <= WIDTH, "{} ran it at one time, {WIDTH} may", mark.most);
     stage.start(killed).await
@@ -184,6 +192,7 @@ async fn places_rest_and_a_failure_ends_it(stage: &mut Stage) -> anyhow::Result<
     let killed = stage.kill_leader().await?;
     let view = stage.done(killed, jid).await?;
     ensure!(view.returns.len() == FEW as usize && view.missing.is_empty(), "{:?}", view.missing);
+
     let mark = stage.mark(jid).await?;
     let took = Duration::from_micros(mark.last_us - mark.first_us);
     println!(
@@ -225,6 +234,7 @@ async fn what_operators_decide_outlives_the_leader(stage: &mut Stage) -> anyhow:
         })
         .await?;
     ensure!(batch.status.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
+
     let begun = stage.mark(jid).await?.count;
     ensure!(begun + u64::from(batch.held) == MINIONS as u64, "{begun} began, {batch:?}");
     stage.start(killed).await?;
@@ -246,6 +256,7 @@ async fn what_operators_decide_outlives_the_leader(stage: &mut Stage) -> anyhow:
     ensure!(
         view.summary.batch.and_then(|batch| batch.status.end_reason) == Some(EndReason::Killed)
     );
+
     let mark = stage.mark(jid).await?;
     println!("ended after {} of {MINIONS}, {} at one time at most", mark.count, mark.most);
     ensure!(

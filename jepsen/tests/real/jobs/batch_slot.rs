@@ -24,6 +24,7 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     if !namespace::is_inside() {
         return packet_filter::run_inside(TEST);
     }
+
     packet_filter::bring_up()?;
     let wish = Wish {
         masters: 1,
@@ -32,6 +33,7 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
         minion_extra: PATIENT_MINIONS.into(),
         ..Wish::default()
     };
+
     let world = World::of(wish).await?;
     let mut client = world.cluster.client(0);
 
@@ -42,6 +44,7 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     let [first, second] = &order[..] else {
         anyhow::bail!("expected two executions, found {order:?}")
     };
+
     let cut_off = world.cluster.fleet.minions.iter().find(|minion| minion.id == first.minion);
     let cut_off =
         cut_off.and_then(|minion| minion.process.as_ref()).context("the first minion runs")?;
@@ -68,6 +71,7 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     })
     .await?;
     std::fs::remove_file(&hold)?;
+
     let executions = eventually(async || {
         let executions = execution_log::read(&log)?;
         ensure!(
@@ -82,6 +86,7 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     // The first host did get the offer. When it is heard again, it learns that its slot is gone.
     ensure!(packet_filter::dropped()? > 0, "no packet was dropped");
     packet_filter::heal()?;
+
     eventually(async || {
         let said = std::fs::read_to_string(cut_off.log())?;
         ensure!(
@@ -127,5 +132,6 @@ fn drop_outgoing_packets(pid: u32, session_port: u16) -> anyhow::Result<()> {
         let (address, port) = local.with_context(|| format!("no local address in {line:?}"))?;
         rules += &format!("ip saddr {address} tcp sport {port} counter drop\n");
     }
+
     packet_filter::drop_arriving(&rules)
 }

@@ -30,6 +30,7 @@ async fn a_job_taken_by_any_master_reaches_minions_of_each_and_is_the_same_at_al
             assert_eq!(same, view, "job show at master {}", asked + 1);
         }
     }
+
     Ok(())
 }
 
@@ -44,6 +45,7 @@ async fn spread_over_all_masters() -> anyhow::Result<World> {
         for minion in &world.cluster.fleet.minions {
             attached.insert(world.master_of(0, &minion.id).await?);
         }
+
         if attached.len() == 3 {
             return Ok(world);
         }
@@ -72,6 +74,7 @@ async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> a
             Victim::Follower | Victim::Taker => (leader + 1) % 3,
             Victim::MasterOfAMinion => world.master_of(0, "minion-1").await?,
         };
+
         let survivors: Vec<usize> = (0..3).filter(|other| *other != number).collect();
         let takers = match victim {
             // The one that dies takes jobs as long as it lives; the client goes on to another by
@@ -79,6 +82,7 @@ async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> a
             Victim::Taker => vec![number, survivors[0], survivors[1]],
             Victim::Leader | Victim::Follower | Victim::MasterOfAMinion => survivors.clone(),
         };
+
         let mut burst = world.burst(&format!("{victim:?}"), 0.2)?;
         let mut client = world.cluster.client_of(&takers);
         for job in 0..JOBS {
@@ -88,6 +92,7 @@ async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> a
             burst.submit(&mut client).await?;
             tokio::time::sleep(Duration::from_millis(40)).await;
         }
+
         let tally = world.settle(&burst, &survivors).await?;
         assert_exact(&tally, JOBS * 8, &format!("{victim:?} died"));
         world.start_master(number)?;
@@ -96,6 +101,7 @@ async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> a
         assert_exact(&tally, JOBS * 8, &format!("the {victim:?} that died, started again"));
         world.cluster.wait_for_connected(0, 8).await?;
     }
+
     Ok(())
 }
 
@@ -108,12 +114,15 @@ async fn after_all_masters_died_nothing_acknowledged_is_missing_and_the_jobs_com
     for _ in 0..JOBS {
         burst.submit(&mut client).await?;
     }
+
     for number in 0..3 {
         world.kill_master(number)?;
     }
+
     for number in 0..3 {
         world.start_master(number)?;
     }
+
     world.cluster.wait_for_voters(3).await?;
     let tally = world.settle(&burst, &[0, 1, 2]).await?;
     assert_exact(&tally, JOBS * 8, "all masters died");

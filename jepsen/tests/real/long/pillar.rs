@@ -51,6 +51,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     let free = || TcpListener::bind((lab.world.cluster.fleet.masters[0].address, 0))?.local_addr();
     let vault = free()?;
     let web = free()?;
+
     let dir = lab.world.dir.path().to_owned();
     let tools = format!("export PATH={path} VAULT_ADDR=http://{vault} VAULT_TOKEN=root");
     let serve = |line: String| {
@@ -62,6 +63,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
             &Default::default(),
         )
     };
+
     let server = serve(format!(
         "vault server -dev -dev-no-store-token -dev-root-token-id=root -dev-listen-address={vault}"
     ))?;
@@ -71,6 +73,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
         web.ip(),
         web.port()
     ))?;
+
     lab.write("www/Linux/minion-1", r#"{"web": "from-http"}"#)?;
     lab.write("prod/top.sls", "prod: {'*': [stage]}")?;
     lab.write("prod/stage.sls", "stage: from-prod")?;
@@ -86,6 +89,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     lab.push("pillar", &[("top.sls", "base: {'*': [sops]}")])?;
     lab.says("saltern pillar show minion-1", 0, &["from-sops"])
         .context("without pillar_host_access")?;
+
     configure(
         &mut lab,
         0,
@@ -94,6 +98,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     .await?;
     lab.run("salt minion-1 mine.send word from-mine mine_function=test.echo")?;
     lab.push("pillar", &[("top.sls", "base: {'*': [gpg, sops, plain]}"), ("plain.sls", PLAIN)])?;
+
     let all = [
         "from-gpg",
         "from-sops",
@@ -104,8 +109,10 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
         "from-kv2",
         "from-kv1",
     ];
+
     lab.says("salt minion-1 pillar.items unmask=True", 0, &all)?;
     lab.says("saltern pillar explain minion-1 nested:first", 0, &["ext_pillar 5 (vault)"])?;
+
     lab.says(
         &format!(
             "{tools}; vault kv put old/blue first=newer; \
@@ -130,6 +137,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
         )?;
         lab.says("! saltern pillar show minion-1", 0, &[place, cause]).map(drop)
     };
+
     fails(
         r#"echo '{"team": "../secret"}' > inventory.json"#,
         "ext_pillar 5",
@@ -202,6 +210,7 @@ async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering
         "pillar/top.sls",
         &format!("{{% if grains.id == 'minion-1' %}}{endless}{{% endif %}}"),
     )?;
+
     // On a busy machine even the check of the syntax may meet the limit.
     lab.until("saltern files push --pillar $LAB/pillar")?;
     lab.says("! salt minion-1 pillar.ls", 0, &["the templates have not ended after 2 s"]).map(drop)
@@ -266,6 +275,7 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     )?;
     lab.run(arrive)?;
     lab.run("saltern snapshot save $LAB/archive")?;
+
     let cluster = lab
         .world
         .cluster
@@ -282,6 +292,7 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
             .concat();
     let recovered = master_command(&lab.world, 0, &words)?;
     ensure!(recovered.status.success(), "{}", said(&recovered));
+
     start(&mut lab, 0).await?;
     lab.run(arrive)?;
 
@@ -304,6 +315,7 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
         master_command(&lab.world, 0, &["restore", &archive.to_string_lossy(), "--practice"])?;
     ensure!(stolen.status.success(), "{}", said(&stolen));
     start(&mut lab, 0).await?;
+
     lab.says(
         "saltern doctor --no-local",
         1,

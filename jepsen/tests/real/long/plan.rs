@@ -37,12 +37,14 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
         assert!(!printed.contains("-password"), "{printed}");
         anyhow::Ok(printed.rsplit(": ").next().unwrap_or_default().to_owned())
     };
+
     let push_often = |environment| {
         run(&format!(
             "for n in $(seq 21); do echo $n > salt/n; saltern files push salt --env {environment}; \
              done"
         ))
     };
+
     run(TREES)?;
     let apply = plan(&[])?;
     run("sed -i s/80/81/ pillar/app.sls; saltern files push pillar --pillar")?;
@@ -75,6 +77,7 @@ async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Res
     let shell = Shell::of(&world)?;
     shell.run(r#"cd $LAB; mkdir salt; echo "echo began >> $LAB/log; while test -d $LAB; do sleep 1; done: cmd.run" > salt/slow.sls"#)?;
     shell.run("saltern files push $LAB/salt")?;
+
     for (names, file, says) in [
         (
             "x".repeat(5000),
@@ -91,6 +94,7 @@ async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Res
         world.cluster.fleet.start_minion(0)?;
         shell.until(&format!("grep '{says}' $LAB/{file}"))?;
     }
+
     assert_eq!(shell.run("saltern job list -o ndjson | grep -c startup_states")?, "1");
     Ok(())
 }
@@ -102,6 +106,7 @@ async fn an_absent_minion_gets_each_deployment_with_other_arguments() -> anyhow:
     shell.run(r#"cd $LAB; mkdir salt; echo "echo {{ pillar.user }} >> $LAB/log: cmd.run" > salt/offboard.sls"#)?;
     shell.run("saltern files push $LAB/salt")?;
     world.cluster.fleet.minions[0].process.take().expect("it runs").kill();
+
     for user in ["alice", "bob"] {
         shell.says(
             &format!("saltern deploy -t 1 '*' offboard 'pillar={{user: {user}}}'"),
@@ -109,6 +114,7 @@ async fn an_absent_minion_gets_each_deployment_with_other_arguments() -> anyhow:
             &[],
         )?;
     }
+
     world.cluster.fleet.start_minion(0)?;
     shell.until("grep bob $LAB/log")?;
     assert_eq!(shell.run("xargs < $LAB/log")?, "alice bob");

@@ -35,6 +35,7 @@ async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyh
         world.cluster.fleet.join(old, token.trim())?;
         fs::write(repositories(&world, old), "")?;
         world.start_master(old)?;
+
         // The leader calls a learner active only after it has decided against giving it a vote.
         says(&world, asked, "cluster status -o table", "learner, lags in files").await?;
         unblock(&world, old)?;
@@ -44,6 +45,7 @@ async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyh
             "{name} votes without them"
         );
     }
+
     let status =
         world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(status.members.iter().all(|member| member.id.0 > 3), "{status:?}");
@@ -59,6 +61,7 @@ async fn a_pack_goes_on_where_its_link_broke() -> anyhow::Result<()> {
     let sender = world.cluster.fleet.masters[0].process.as_ref().context("it runs")?;
     block(&world, 1)?;
     unblock(&world, 1)?;
+
     // The sender runs in short slices, so that it cannot finish between two looks.
     let begun = async {
         while sender.freeze_whole(SETTLE).await && fetched().await? == size {
@@ -67,9 +70,11 @@ async fn a_pack_goes_on_where_its_link_broke() -> anyhow::Result<()> {
         }
         anyhow::Ok(())
     };
+
     tokio::time::timeout(SETTLE, begun)
         .await
         .context("the loss of the repository went unnoticed")??;
+
     eventually(async || {
         let log = fs::read_to_string(world.cluster.fleet.masters[1].dir.join("log"))?;
         ensure!(log.contains("fetching from master-1 failed: it does not answer"), "{log}");
@@ -101,6 +106,7 @@ async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow:
     damage(packs(&world, 0)?)?;
     world.start_master(0)?;
     says(&world, 0, "doctor", "move it away and push again").await?;
+
     let archive = world.dir.path().join("archive");
     says(
         &world,
@@ -110,13 +116,16 @@ async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow:
     )
     .await?;
     says(&world, 0, "cluster status", "written without the files of an environment").await?;
+
     // Backups without the files make room for each other, but the last one with them stays.
     let lacking = in_backups("ls *-lacks-1.archive | grep -m1 .")?;
     in_backups(&format!("saltern config set file_recv_bytes_max $RANDOM && test ! -e {lacking}"))?;
     in_backups("grep -l files.pack *.archive")?;
     ensure!(!packs(&world, 0)?.is_empty(), "the master threw it away");
+
     fs::remove_dir_all(repositories(&world, 0))?;
     says(&world, 0, "doctor", "no master that answers has").await?;
+
     // Keys and jobs are still backed up.
     let partial = save(&world, &[0], &archive)
         .err()
@@ -145,8 +154,10 @@ async fn a_master_with_the_last_copy_stays_until_the_files_are_pushed_again() ->
     let remove = "cluster remove master-1 --yes";
     says(&world, 1, remove, "may have the last copy of the current revision of files/base").await?;
     ensure!(figure(&world, 1, "revisions_missing").await? == 1);
+
     push(&world, 1, "other files")?;
     says(&world, 1, "doctor", "has every revision").await?;
+
     eventually(async || {
         ensure!(
             figure(&world, 1, "revisions_missing").await? == 0,
@@ -168,10 +179,12 @@ case "\$*" in *'index-pack --stdin'*) sleep 1.2; echo 'fatal: a tired disk' >&2;
 exec $(command -v git) "\$@"
 END"#,
     )?;
+
     world.kill_master(1)?;
     world.cluster.fleet.masters[1].environment.insert("PATH".into(), path);
     world.start_master(1)?;
     world.cluster.wait_for_serving(1, SETTLE).await?;
+
     eventually(async || {
         let refusal = said(&try_push(&world, 0, "doomed")?);
         ensure!(refusal.contains("master-2: fetching from master-1 failed"), "{refusal}");

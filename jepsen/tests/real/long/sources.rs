@@ -35,6 +35,7 @@ mod machine {
             "-pgpg-agent",
             &format!("-m{}:/opt/saltern-minion", minion.display()),
         ]);
+
         // A RocksDB that was not compiled in lies in a home directory, which the unit hides.
         let linked = String::from_utf8(Command::new("ldd").arg(&master).output()?.stdout)?;
         let rocksdb = linked.split_whitespace().find_map(|word| word.split_once("/librocksdb"));

@@ -38,6 +38,7 @@ impl Seen {
                 key.fingerprint.to_string(),
             ));
         }
+
         let mut before = None;
         loop {
             let page = before.map_or_else(
@@ -49,11 +50,13 @@ impl Seen {
                 let view: JobView = jobs::look_up(&mut client, summary.jid).await?;
                 seen.jobs.insert(summary.jid, returns_of(&view));
             }
+
             before = page.jobs.last().map(|summary| summary.jid);
             if page.jobs.len() < 100 {
                 break;
             }
         }
+
         for entry in client
             .get::<Vec<MineEntry>>("/v1/mine?kind=glob&target=*&function=fact", "")
             .await?
@@ -61,6 +64,7 @@ impl Seen {
         {
             seen.mine.push((entry.minion.to_string(), entry.function, entry.value));
         }
+
         Ok(seen)
     }
 }
@@ -81,6 +85,7 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
 -> anyhow::Result<()> {
     let mut world = World::of(Wish { masters: 3, minions: 2, ..Wish::default() }).await?;
     let mut client = world.cluster.client(0);
+
     let send = {
         let mut send = jobs::job(
             saltern_wire::target::TargetKind::Glob,
@@ -88,11 +93,14 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
             "mine.send",
             &["fact".into()],
         );
+
         send.arguments.push("echo something".into());
         send.keywords.insert("mine_function".into(), "cmd.run".into());
         send
     };
+
     jobs::run(&mut client, &send, SETTLE).await?;
+
     // A job that its minion has not heard of: it must not run after the restore.
     world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
     let mark = world.dir.path().join("mark");
@@ -122,6 +130,7 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
         let data = world.cluster.fleet.masters[number].data();
         std::fs::rename(&data, data.with_file_name("former"))?;
     }
+
     let restored = restore(&world, 0, &archive)?;
     ensure!(!restored.contains("cancelled       0 jobs"), "{restored}");
     world.start_master(0)?;
@@ -131,6 +140,7 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
         world.cluster.fleet.join(number, &token)?;
         world.start_master(number)?;
     }
+
     world.cluster.wait_for_voters(3).await?;
     for number in 0..3 {
         check_restored(&world, number, &acknowledged, revision, &before, open.jid).await?;
@@ -141,10 +151,12 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
     for number in 0..3 {
         world.cluster.wait_for_connected(number, 2).await?;
     }
+
     let view =
         jobs::run(&mut world.cluster.client(2), &jobs::for_all("test.ping", &[]), SETTLE).await?;
     ensure!(view.returns.len() == 2, "{view:?}");
     ensure!(!mark.exists(), "a job that was open when the backup was taken ran again");
+
     minions_obey_only(&mut world, 2).await?;
     ensure!(!mark.exists(), "the former masters made it run");
     Ok(())
@@ -172,6 +184,7 @@ async fn check_restored(
             "{write:?} came after {revision}: {value}"
         );
     }
+
     let after = Seen::at(world, asked).await?;
     ensure!(after.keys == before.keys && after.mine == before.mine, "{after:?} is not {before:?}");
     for write in &acknowledged.jobs {
@@ -179,9 +192,11 @@ async fn check_restored(
         ensure!(held || write.upto > revision, "{write:?} is lost at {revision}");
         ensure!(!held || write.after < revision, "{write:?} came after {revision}");
     }
+
     for (jid, held) in &after.jobs {
         let known =
             before.jobs.get(jid).with_context(|| format!("the job {jid} was never there"))?;
+
         // A return that was recorded behind the backup is not in it: what is there is what was
         // there.
         for (minion, returned) in held["returns"].as_object().context("a map")? {
@@ -191,9 +206,11 @@ async fn check_restored(
             );
         }
     }
+
     let cancelled = jobs::look_up(&mut client, open).await?;
     let states: Vec<_> = cancelled.missing.iter().map(|missing| missing.state).collect();
     ensure!(states == [Progress::Cancelled], "{cancelled:?}");
+
     let status = client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(status.master_list.0 == 1001 && status.jobs_open == 0, "{status:?}");
     Ok(())
@@ -215,11 +232,13 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
     let archive = dir.path().join("archive");
     let revision = save(&world, &[0], &archive)?;
     ensure!(revision > 0);
+
     let again = world.saltern(&[0], &["snapshot", "save", &archive.display().to_string()])?;
     ensure!(again.status.code() == Some(64), "an archive is not overwritten: {}", said(&again));
 
     // Scheduled ones: the newest two stay, their age is shown.
     let writer = Writer::settings_only(&world, &[0]);
+
     let rotated = |status: &ClusterStatus| {
         status.backup.as_ref().is_some_and(|backup| {
             backup.kept == 2
@@ -228,22 +247,26 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
                 && backup.revision.is_some()
         })
     };
+
     let status =
         world.cluster.wait(0, "two scheduled backups", "/v1/cluster/status", rotated).await?;
     writer.stop().await?;
     let newest =
         backups.join(status.backup.and_then(|backup| backup.newest).context("it has a name")?);
     let verified = world.saltern(&[0], &["snapshot", "verify", &newest.display().to_string()]);
+
     // The schedule goes on: the file may be gone by now, and then it was whole when it was given
     // its name.
     let verified = verified?;
     ensure!(verified.status.success() || !newest.exists(), "{}", said(&verified));
+
     world.kill_master(0)?;
     let data = world.cluster.fleet.masters[0].data();
     std::fs::rename(&data, data.with_file_name("former"))?;
 
     let whole = std::fs::read(&archive)?;
     let bent = dir.path().join("bent");
+
     let mut wrong: Vec<(String, Vec<u8>)> = vec![("another file".into(), b"hello".repeat(99))];
     for thousandths in [1, 999] {
         let at = (whole.len() * thousandths / 1000).min(whole.len() - 1);
@@ -252,6 +275,7 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
         wrong.push((format!("a bit of byte {at}"), flipped));
         wrong.push((format!("cut at byte {at}"), whole[..at].to_vec()));
     }
+
     wrong.push(("something behind it".into(), [whole.as_slice(), b"x"].concat()));
     for (what, bytes) in wrong {
         std::fs::write(&bent, bytes)?;
@@ -262,6 +286,7 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
         ensure!(said(&output).contains("nothing was written"), "{what}: {}", said(&output));
         untouched(&data)?;
     }
+
     // A root key that does not open.
     let text = std::fs::read_to_string(&world.cluster.fleet.root_key()[1])?;
     std::fs::write(&bent, text.replace("\"salt\":\"", "\"salt\":\"00"))?;
@@ -279,6 +304,7 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
         said(&output)
     );
     std::fs::write(data.join("restoring"), "interrupted")?;
+
     for spec in [
         "log.sync.before=abort@1",
         "log.sync.after=abort@2",
@@ -289,9 +315,11 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
         ensure!(died.status.code().is_none(), "{spec}: it did not die: {}", said(&died));
         ensure!(!data.join("master.json").exists(), "{spec}: it counts as a master's directory");
     }
+
     restore(&world, 0, &archive)?;
     let again = backup_steps::try_restore(&world, 0, &archive, None, None)?;
     ensure!(again.status.code() == Some(78), "over a master's directory: {}", said(&again));
+
     let checked = master_command(&world, 0, &["check"])?;
     ensure!(checked.status.success(), "{}", said(&checked));
     world.start_master(0)?;

@@ -68,6 +68,7 @@ fn short(name: &str) -> anyhow::Result<Scenario> {
         action.for_ms = action.for_ms.map(|ms| ms.min(FAULT_MS));
         action.at_ms = action.at_ms.map(|ms| ms.min(FAULT_MS / 2));
     }
+
     patient(&mut scenario);
     Ok(scenario)
 }
@@ -90,6 +91,7 @@ async fn allowed(world: &mut World) -> anyhow::Result<String> {
         let told = |settings: &Value| settings["drills_allowed"] == true;
         world.cluster.wait(number, "the setting to be known", "/v1/config", told).await?;
     }
+
     let status = world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?;
     Ok(status.value.cluster.to_string())
 }
@@ -102,6 +104,7 @@ fn command(
     more: &[&str],
 ) -> anyhow::Result<Command> {
     let file = world.dir.path().join(format!("{}.yaml", scenario.id));
+
     // What is JSON is YAML.
     std::fs::write(&file, serde_json::to_string_pretty(scenario)?)?;
     let file = file.display().to_string();
@@ -151,6 +154,7 @@ async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_
         SHORT.map(|(name, _)| name).to_vec(),
         SHIPPED.iter().map(|(name, _)| *name).collect::<Vec<_>>()
     );
+
     for (name, leaves_out) in SHORT {
         world.cluster.wait_for_voters(3).await?;
         let ran = drill(&world, &short(name)?, &cluster, &["--sacrifice", "minion-4"])?;
@@ -162,6 +166,7 @@ async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_
         );
         assert_eq!(ran.0.status.code(), Some(0), "{name}: {}", said(&ran.0));
         passed(&ran);
+
         match name {
             "leader-crash" => the_leader_crashed(&world, report)?,
             "key-compromised" | "revoke-in-partition" => {
@@ -175,6 +180,7 @@ async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_
             _ => {}
         }
     }
+
     for number in 0..3 {
         let view = world.cluster.client(number).get::<DrillView>("/v1/drill", "").await?.value;
         assert!(
@@ -182,6 +188,7 @@ async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_
             "{view:?}"
         );
     }
+
     // The minion that was given up is one of them again.
     world.cluster.wait_for_connected(0, 4).await?;
     reports_are_kept(&world).await?;
@@ -200,6 +207,7 @@ async fn nothing_begins_that_may_not(world: &mut World) -> anyhow::Result<String
     for words in ["drills_allowed true", "the drill is not begun: see above"] {
         assert!(String::from_utf8_lossy(&refused.stderr).contains(words), "{}", said(&refused));
     }
+
     allowed(world).await?;
     let (wrong, _) = drill(world, &crash, "00000000", &[])?;
     assert_eq!(wrong.status.code(), Some(64), "another cluster's id: {}", said(&wrong));
@@ -212,6 +220,7 @@ fn the_leader_crashed(world: &World, report: &Value) -> anyhow::Result<()> {
     let master = master.with_context(|| format!("{report:#}"))?;
     assert!(report["findings"]["recovery"]["elect_ms"].is_u64(), "another one led: {report:#}");
     assert!(report["forecast"]["write_gap_ms"].is_array(), "it was foretold: {report:#}");
+
     let log = std::fs::read_to_string(master.dir.join("log"))?;
     assert!(log.contains("a drill has this master down for 2500 ms"), "{log}");
     Ok(())
@@ -225,6 +234,7 @@ async fn reports_are_kept(world: &World) -> anyhow::Result<()> {
         "masters keep the reports: {shown}"
     );
     assert_eq!(shown[0]["verdict"], "pass", "{shown}");
+
     let runs: Vec<_> = std::fs::read_dir(world.dir.path().join("reports"))?.flatten().collect();
     assert_eq!(runs.len(), SHORT.len(), "{runs:?}");
     for run in runs {
@@ -232,6 +242,7 @@ async fn reports_are_kept(world: &World) -> anyhow::Result<()> {
             assert!(run.path().join(file).exists(), "{file} in {}", run.path().display());
         }
     }
+
     Ok(())
 }
 
@@ -254,7 +265,9 @@ async fn the_audit_log_names_each_drill_once(world: &World) -> anyhow::Result<()
             "{entries:#?}"
         );
     }
+
     let mut set = client.get::<AuditPage>("/v1/audit", &page("config.set")).await?.value.entries;
+
     // On a busy machine the leader may choose another timing.
     set.retain(|entry| !entry.target.starts_with("timing"));
     assert_eq!(set.len(), 1, "drills were allowed once: {set:#?}");
@@ -303,6 +316,7 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
     // Returns arrive at a master that is cut off, and are called committed there; then it crashes.
     let leader = lead_where_a_minion_is(&world).await?;
     ensure!(has(&world, leader, dropping)?, "the bug is there");
+
     let mut lossy = short("minority-isolated")?;
     lossy.id = "returns-dropped".into();
     lossy.probes.mark_every_ms = 50;
@@ -321,6 +335,7 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
             .is_some_and(|words| words.contains("its return is not there")),
         "{report:#}"
     );
+
     Ok(())
 }
 
@@ -330,12 +345,14 @@ async fn a_drill_fails_on_masters_that_serve_a_rejected_key() -> anyhow::Result<
     let mut world = planted(serving, 2).await?;
     let cluster = allowed(&mut world).await?;
     ensure!(has(&world, 0, serving)?, "the bug is there");
+
     let mut compromised = short("key-compromised")?;
     compromised.objectives.revoked_ms = Some(1_000);
     let (output, report) = drill(&world, &compromised, &cluster, &["--sacrifice", "minion-2"])?;
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
     assert_eq!(report["findings"]["verdict"], "missed", "{report:#}");
     assert!(report["findings"]["revoked_ms"].as_u64() > Some(1_000), "{report:#}");
+
     let held = report["findings"]["objectives"].as_array().into_iter().flatten();
     let missed: Vec<&Value> =
         held.filter(|held| held["met"] == false).map(|held| &held["name"]).collect();
@@ -369,6 +386,7 @@ async fn key_becomes(world: &World, state: KeyState) -> anyhow::Result<KeyView> 
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
+
     tokio::time::timeout(PATIENCE, look)
         .await
         .with_context(|| format!("the key does not become {state:?}"))?
@@ -388,6 +406,7 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
         .await
         .context("it does not end")??;
     assert_eq!(output.status.code(), Some(2), "broken off in order: {}", said(&output));
+
     let report: Value = serde_json::from_slice(&output.stdout)?;
     assert_eq!(report["aborted"], "the operator broke it off", "{report:#}");
     key_becomes(&world, KeyState::Accepted).await?;
@@ -410,6 +429,7 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
     let mut client = world.cluster.client(0);
     let view = client.get::<DrillView>("/v1/drill", "").await?.value;
     assert_eq!(view.pending_undos, [accept.clone()], "masters know what to undo");
+
     child.kill().await?;
     let drill = view.lease.context("it has a lease")?.drill;
     let undos = vec![accept, Undo::Undrain { master: "master-3".into() }];
@@ -420,6 +440,7 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
     for number in 0..3 {
         world.cluster.client(number).post::<_, DrillView>("/v1/drill", &word).await?;
     }
+
     let change = MemberChange::Drain;
     let master = "master-3".to_owned();
     let request = MemberRequest { change, master, master_list: None, dry_run: false };
@@ -435,6 +456,7 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
         .wait(0, "the master to take minions again", "/v1/cluster/status", undrained)
         .await?;
     world.cluster.wait_for_connected(0, 2).await?;
+
     // The canary was not asked for its notes.
     std::fs::remove_file(&notes).with_context(|| notes)?;
     Ok(())
@@ -445,6 +467,7 @@ fn the_units_of_a_game_day_are_what_systemd_takes() -> anyhow::Result<()> {
     let cli = saltern_lab::fleet::binaries::Binaries::find()?.cli;
     let dir = tempfile::tempdir()?;
     let write = dir.path().display().to_string();
+
     let words = [
         "drill",
         "schedule",
@@ -454,6 +477,7 @@ fn the_units_of_a_game_day_are_what_systemd_takes() -> anyhow::Result<()> {
         "--confirm",
         "4f1c2a90",
     ];
+
     let program = cli.display().to_string();
     let written =
         Command::new(&cli).args(words).args(["--write", &write, "--program", &program]).output()?;
@@ -461,10 +485,12 @@ fn the_units_of_a_game_day_are_what_systemd_takes() -> anyhow::Result<()> {
     for unit in ["saltern-drill-leader-crash.service", "saltern-drill-leader-crash.timer"] {
         ensure!(Path::new(&write).join(unit).exists(), "{unit}: {}", said(&written));
     }
+
     let verify = Command::new("systemd-analyze")
         .arg("verify")
         .arg(format!("{write}/saltern-drill-leader-crash.timer"))
         .output();
+
     match verify {
         Ok(verified) => {
             let words = String::from_utf8_lossy(&verified.stderr);
@@ -474,5 +500,6 @@ fn the_units_of_a_game_day_are_what_systemd_takes() -> anyhow::Result<()> {
             println!("systemd-analyze is not here, the units are only looked for: {error}")
         }
     }
+
     Ok(())
 }

@@ -52,6 +52,7 @@ impl Fixture {
             environment: saltern_jepsen::real::faults::environment(),
             ..Plan::default()
         };
+
         let mut fleet = Fleet::lay_out(plan)?;
         let ca_fingerprint = fleet.init()?;
         fleet.start_master(0)?;
@@ -68,6 +69,7 @@ impl Fixture {
             cluster.fleet.write_minion(number, &cluster.ca_fingerprint)?;
             cluster.fleet.start_minion(number)?;
         }
+
         cluster
             .wait(0, "every key to be pending", "/v1/keys", |keys: &Vec<KeyView>| {
                 keys.len() == MINIONS
@@ -110,6 +112,7 @@ impl Fixture {
                 .filter(|member| matches!(member.role.as_str(), "leader" | "follower"));
             status.quorum && voters.filter(|member| member.reachable).count() == count
         };
+
         for number in self.members.clone() {
             let what = format!("{count} masters to vote, as master {} sees it", number + 1);
             self.world.cluster.wait(number, &what, "/v1/cluster/status", votes).await?;
@@ -155,6 +158,7 @@ impl Fixture {
         self.world.start_master(number)?;
         let again = self.ends(number).await?;
         require_removed(&again)?;
+
         // Repeating the removal succeeds and changes nothing.
         let said = self.cluster(&["remove", &name, "--yes"])?;
         ensure!(said.contains("nothing to do"), "{said}");
@@ -198,6 +202,7 @@ impl Load {
             }
             acknowledged
         });
+
         Self { stop, task }
     }
 
@@ -228,6 +233,7 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
 
     let acknowledged = load.end().await?;
     ensure!(acknowledged.len() > 20, "the load wrote {} times only", acknowledged.len());
+
     let last = fixture.members[0];
     let mut client = fixture.world.cluster.client(last);
     for jid in &acknowledged {
@@ -236,6 +242,7 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
             .with_context(|| format!("{jid} was acknowledged"))?;
         ensure!(view.returns.len() == MINIONS, "{jid}: {view:?}\n{}", fixture.told_by_minions());
     }
+
     // The only one left refuses to be lost.
     let name = fixture.name(last);
     let refused =
@@ -245,6 +252,7 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
         "{}",
         said(&refused)
     );
+
     let held = |view: &SecretsView| view.epoch == view.wanted && view.missing.is_empty();
     let secrets = fixture
         .world
@@ -252,6 +260,7 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
         .wait(last, "the newest state secret", "/v1/cluster/secrets", held)
         .await?;
     ensure!(secrets.epoch >= 4, "four masters were removed: {secrets:?}");
+
     println!(
         "{} writes acknowledged, all of them there; state secret {}",
         acknowledged.len(),
@@ -265,12 +274,14 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
     let leader = fixture.leader().await?;
     let others: Vec<usize> =
         fixture.members.iter().copied().filter(|number| *number != leader).collect();
+
     let request = |fixture: &Fixture, number: usize, master_list, dry_run| MemberRequest {
         change: MemberChange::Demote,
         master: fixture.name(number),
         master_list,
         dry_run,
     };
+
     // A master that has just begun to vote is entered as active: a change that neither of the two
     // made.
     let settled = |status: &ClusterStatus| {
@@ -287,6 +298,7 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
         let answer = fixture.client().post::<_, MemberAnswer>("/v1/cluster/members", &body).await?;
         planned.push(answer.value.plan.master_list);
     }
+
     ensure!(planned[0] == planned[1], "both look at the same masters: {planned:?}");
     let change = async |at: usize| {
         let body = request(fixture, others[at], Some(planned[at]), false);
@@ -297,6 +309,7 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
             .post::<_, MemberAnswer>("/v1/cluster/members", &body)
             .await
     };
+
     let (first, second) = tokio::join!(change(0), change(1));
     let lost = |outcome: &Result<_, ClientError>| match outcome {
         Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::Conflict => {
@@ -304,6 +317,7 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
         }
         _ => None,
     };
+
     let (winner, message) = match (&first, &second) {
         (Ok(_), lost_it) => (0, lost(lost_it)),
         (lost_it, Ok(_)) => (1, lost(lost_it)),
@@ -311,6 +325,7 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
     };
     let message = message.with_context(|| format!("both won: {first:?}, {second:?}"))?;
     ensure!(message.contains("ask again"), "{message}");
+
     let status =
         fixture.client().get::<ClusterStatus>("/v1/cluster/status", "consistent=true").await?.value;
     let role = |number: usize| {
@@ -320,10 +335,12 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
             .find(|member| member.name == fixture.name(number))
             .map(|m| m.role.clone())
     };
+
     ensure!(
         role(others[1 - winner]).as_deref() == Some("follower"),
         "the loser's change was made: {status:?}"
     );
+
     let name = fixture.name(others[winner]);
     fixture.cluster(&["demote", &name, "--yes"]).context("repeating it is harmless")?;
     fixture.cluster(&["promote", &name, "--yes"])?;
@@ -338,9 +355,11 @@ async fn wiped_under_its_old_id(fixture: &mut Fixture, number: usize) -> anyhow:
     for name in ["log", "state", "snapshots"] {
         std::fs::remove_dir_all(data.join(name)).with_context(|| format!("{name} was there"))?;
     }
+
     for name in ["mark", "directory.json"] {
         let _ = std::fs::remove_file(data.join(name));
     }
+
     fixture.world.start_master(number)?;
     let ending = fixture.ends(number).await?;
     let words = ending.said.join("\n");
@@ -349,10 +368,12 @@ async fn wiped_under_its_old_id(fixture: &mut Fixture, number: usize) -> anyhow:
         "{:?}: {words}",
         ending.status
     );
+
     let mut rejoin = std::process::Command::new(&fixture.world.cluster.fleet.binaries().master);
     let config = fixture.world.cluster.fleet.masters[number].config();
     let output = rejoin.arg("rejoin").arg("-c").arg(config).output()?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
+
     fixture.world.start_master(number)?;
     fixture.voters(fixture.members.len()).await
 }
@@ -379,6 +400,7 @@ async fn removed_while_dead(fixture: &mut Fixture, number: usize) -> anyhow::Res
 async fn demoted_stays_a_learner(fixture: &mut Fixture, number: usize) -> anyhow::Result<()> {
     let name = fixture.name(number);
     fixture.cluster(&["demote", &name, "--yes"])?;
+
     // Four sweeps of the leader: it would have promoted it by then.
     tokio::time::sleep(4 * saltern_consensus::period::IDLE).await;
     let status = fixture.world.cluster.wait_for_serving(number, SETTLE).await?;
@@ -409,6 +431,7 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
     let name = world.cluster.fleet.masters[drained].name.clone();
     let output = world.saltern(&survivors, &["cluster", "drain", &name, "--yes"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
+
     let elsewhere = |name: String| {
         move |list: &MinionList| {
             let at_home = |view: &saltern_wire::api::MinionView| {
@@ -418,8 +441,10 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
             list.minions.len() == 6 && list.minions.iter().all(at_home)
         }
     };
+
     let what = format!("every minion to be connected elsewhere than {name}");
     world.cluster.wait(survivors[0], &what, "/v1/minions", elsewhere(name.clone())).await?;
+
     let leads = eventually(async || {
         Some(world.leader(survivors[0]).await?)
             .filter(|leads| *leads != drained)
@@ -430,10 +455,12 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
     // Then the leader is asked to end, while the same job still runs.
     let output = world.saltern(&survivors, &["cluster", "undrain", &name, "--yes"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
+
     let process = world.cluster.fleet.masters[leads].process.as_mut().context("it runs")?;
     process.terminate();
     let ending = process.wait(END).await.context("it does not end")?;
     ensure!(ending.status.code() == Some(0), "{:?}: {}", ending.status, ending.said.join("\n"));
+
     world.cluster.fleet.masters[leads].process = None;
     let survivors: Vec<usize> = (0..3).filter(|number| *number != leads).collect();
     let mut client = world.cluster.client_of(&survivors);
@@ -452,6 +479,7 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
         .arg(&config)
         .output()?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
+
     let ending =
         world.cluster.fleet.masters[leads].process.as_mut().context("it ran")?.wait(END).await;
     ensure!(ending.is_some_and(|ending| ending.status.code() == Some(0)), "it ends with 0");

@@ -56,6 +56,7 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
         let name = if kind == "counter" { format!("{name}_total") } else { name.to_owned() };
         found.insert(name, kind.to_owned());
     }
+
     for (name, kind) in &found {
         ensure!(name.starts_with("saltern_"), "{name} does not say whose it is");
         ensure!((kind == "counter") == name.ends_with("_total"), "{name} is a {kind}");
@@ -69,6 +70,7 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
             "{name} has no help"
         );
     }
+
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         let Some((_, labels)) = line.split_once('{') else { continue };
         let labels = labels.split_once('}').map_or(labels, |(labels, _)| labels);
@@ -78,6 +80,7 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
             ensure!(LABELS.contains(&label), "{line}: {label} is no label of ours");
         }
     }
+
     let listed = include_str!("../../../../ops/deploy/prometheus/metrics.txt");
     let listed: BTreeSet<&str> =
         listed.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
@@ -88,6 +91,7 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
         "ops/deploy/prometheus/metrics.txt is not what a master shows, which is\n{}",
         found.join("\n")
     );
+
     eventually(async || {
         let ready = read(world, "/readyz?verbose").await?;
         for check in ["quorum", "caught_up", "not_draining", "disk_space"] {
@@ -132,6 +136,7 @@ fn logs_are_objects(world: &World, jid: &str) -> anyhow::Result<()> {
             .map(|line| serde_json::from_str(line).with_context(|| line.to_owned()))
             .collect()
     };
+
     let master = read(&fleet.masters[0].dir)?;
     let minion = read(&fleet.minions[0].dir)?;
     for line in master.iter().chain(&minion) {
@@ -142,6 +147,7 @@ fn logs_are_objects(world: &World, jid: &str) -> anyhow::Result<()> {
             "{line}"
         );
     }
+
     let leads = master
         .iter()
         .find(|line| line["message"] == "this master leads")
@@ -163,6 +169,7 @@ async fn systemd_hears(world: &mut World) -> anyhow::Result<()> {
     for dir in &dirs {
         sockets.push(UnixDatagram::bind(dir.join("notify"))?);
     }
+
     let environment = |dir: &Path| {
         let socket = dir.join("notify").display().to_string();
         [("NOTIFY_SOCKET".to_owned(), socket), ("WATCHDOG_USEC".to_owned(), "1000000".to_owned())]
@@ -176,6 +183,7 @@ async fn systemd_hears(world: &mut World) -> anyhow::Result<()> {
         process.terminate();
         ensure!(process.wait(PATIENCE).await.is_some(), "it did not end: {}", process.said());
     }
+
     fleet.start_master(0)?;
     fleet.start_minion(0)?;
     let starts = ["READY=1", "WATCHDOG=1", "WATCHDOG=1", "WATCHDOG=1"];
@@ -186,6 +194,7 @@ async fn systemd_hears(world: &mut World) -> anyhow::Result<()> {
     for process in [&fleet.masters[0].process, &fleet.minions[0].process] {
         process.as_ref().context("it runs")?.terminate();
     }
+
     hear(&sockets[0], &["STOPPING=1"], &[]).await.context("the master")?;
     hear(&sockets[1], &["STOPPING=1"], &[]).await.context("the minion")
 }
@@ -222,6 +231,7 @@ async fn hear(socket: &UnixDatagram, wanted: &[&str], statuses: &[&str]) -> anyh
         }
         anyhow::Ok(())
     };
+
     match tokio::time::timeout(PATIENCE, listen).await {
         Ok(heard) => heard,
         Err(_) => anyhow::bail!("{wanted:?} and one of {statuses:?} were not said, but {said:?}"),

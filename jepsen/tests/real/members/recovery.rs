@@ -72,6 +72,7 @@ fn dies_and_is_repeated(
         .env(FAULTS, spec);
     let died = dying.output()?;
     ensure!(died.status.code().is_none(), "{spec}: it did not die: {}", said(&died));
+
     let checked = master_command(world, survivor, &["check", "--data-dir", &dir])?;
     ensure!(checked.status.success(), "{spec}: {}", said(&checked));
     let again = master_command(world, survivor, &apply)?;
@@ -101,6 +102,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
         let process = world.cluster.fleet.masters[*number].process.as_ref().context("it runs")?;
         ensure!(process.freeze_whole(SETTLE).await, "it does not stop");
     }
+
     let last = serde_json::json!(99_999);
     let mut client = world.cluster.client(survivor);
     let unanswered = client.put::<_, Value>("/v1/config/job_ttl_ms", &last);
@@ -108,6 +110,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
         !matches!(tokio::time::timeout(Duration::from_secs(3), unanswered).await, Ok(Ok(_))),
         "it was acknowledged"
     );
+
     for number in &lost {
         world.kill_master(*number)?;
         // One copy for a lost master that returns.
@@ -119,16 +122,20 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     // cannot know.
     let running = master_command(&world, survivor, &["recover", "plan"])?;
     ensure!(running.status.code() == Some(75), "{}", said(&running));
+
     world.kill_master(survivor)?;
     let planned = master_command(&world, survivor, &["recover", "plan"])?;
     ensure!(planned.status.success(), "{}", said(&planned));
+
     let plan = String::from_utf8(planned.stdout)?;
     let (line, report) = report_of(&plan)?;
     let held = report["last"].as_u64().context("last")?;
     let committed = report["committed"].as_u64().context("committed")?;
     ensure!(held > committed, "the unanswered write is on its disk: {report}");
+
     let newest = acknowledged.settings.iter().map(|write| write.upto).max().context("some")?;
     ensure!(held > newest, "{report}, acknowledged up to {newest}");
+
     for words in [
         "1 of 3 voters",
         "brought back",
@@ -139,6 +146,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     ] {
         ensure!(plan.contains(words), "{words:?} is not in:\n{plan}");
     }
+
     // The others' reports would be compared: with one of them there is a majority and nothing to
     // recover.
     let mut other = report.clone();
@@ -161,6 +169,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     for spec in DIES_AT {
         dies_and_is_repeated(&world, survivor, spec, &cluster)?;
     }
+
     let applied = apply(&cluster)?;
     ensure!(applied.status.code() == Some(0), "{}", said(&applied));
     let again = apply(&cluster)?;
@@ -169,6 +178,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
         "{}",
         said(&again)
     );
+
     let checked = master_command(&world, survivor, &["check"])?;
     ensure!(checked.status.success(), "{}", said(&checked));
 
@@ -181,6 +191,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
         status.cluster.to_string() == cluster
             && status.ca_fingerprint.to_string() == world.cluster.ca_fingerprint
     );
+
     let mut client = world.cluster.client(survivor);
     let settings = client.get::<Value>("/v1/config", "").await?.value;
     ensure!(settings["job_ttl_ms"] == last, "the unacknowledged write is gone: {settings}");
@@ -189,6 +200,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
             .await
             .with_context(|| format!("{write:?} is lost"))?;
     }
+
     let after = client.get::<Vec<KeyView>>("/v1/keys", "").await?.value;
     ensure!(after == keys, "{after:?}");
     world.cluster.wait_for_connected(survivor, 2).await?;
@@ -201,12 +213,14 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     let known =
         world.cluster.client(survivor).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(known.members.len() == 1, "{known:?}");
+
     let token = world.saltern(&[survivor], &["cluster", "join-token", "--uses", "2"])?;
     let token = String::from_utf8(token.stdout)?.trim().to_owned();
     for number in &lost {
         world.cluster.fleet.join(*number, &token)?;
         world.start_master(*number)?;
     }
+
     world.cluster.wait_for_voters(3).await?;
     let status =
         world.cluster.client(lost[0]).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
@@ -223,17 +237,20 @@ async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> 
         let data = world.cluster.fleet.masters[*number].data();
         copy(&data.with_file_name("returns"), &data)?;
     }
+
     let rejoined = master_command(world, lost[0], &["rejoin", "--force"])?;
     ensure!(!rejoined.status.success(), "{}", said(&rejoined));
     let data = world.cluster.fleet.masters[lost[0]].data();
     std::fs::remove_dir_all(&data)?;
     copy(&data.with_file_name("returns"), &data)?;
+
     // The survivor stands still: no master tells the lost ones that they are of the past, and only
     // minions can know it.
     world.cluster.fleet.masters[survivor].process.as_ref().context("it runs")?.freeze();
     for number in lost {
         world.start_master(*number)?;
     }
+
     world
         .cluster
         .wait_for_serving(lost[0], SETTLE)
@@ -247,8 +264,10 @@ async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> 
         "minions obeyed lost masters: {view:?}"
     );
     ensure!(!mark.exists(), "a lost master's job ran");
+
     // It goes on, and shows them the master list of the newer generation: they end by themselves.
     world.cluster.fleet.masters[survivor].process.as_ref().context("it runs")?.thaw();
+
     for number in lost {
         let process =
             world.cluster.fleet.masters[*number].process.as_mut().context("it was started")?;
@@ -256,12 +275,14 @@ async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> 
         ensure!(ending.status.code() == Some(77), "{:?}: {:?}", ending.status, ending.said);
         world.cluster.fleet.masters[*number].process = None;
     }
+
     let status =
         world.cluster.client(survivor).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(status.members.len() == 1 && status.quorum, "{status:?}");
     for number in lost {
         std::fs::remove_dir_all(world.cluster.fleet.masters[*number].data())?;
     }
+
     let view =
         jobs::run(&mut world.cluster.client(survivor), &jobs::for_all("test.ping", &[]), SETTLE)
             .await?;

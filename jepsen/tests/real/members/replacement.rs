@@ -58,10 +58,12 @@ fn start_prometheus(world: &World, shell: &Shell, address: &str) -> anyhow::Resu
             &format!("{}:{}", master.address, fleet.ports().api),
         );
     }
+
     fs::write(lab.join("scrape.yaml"), config)?;
     for rules in ["recording.yaml", "alerts.yaml"] {
         fs::copy(shipped.join(rules), lab.join(rules))?;
     }
+
     fs::copy(fleet.masters[0].data().join("ca.pem"), lab.join("saltern-ca.pem"))?;
     shell.until("saltern token create prometheus --role viewer > $LAB/saltern.token")?;
 

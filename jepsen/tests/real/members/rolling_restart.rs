@@ -42,6 +42,7 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
     let marks = Burst::new(&world.dir.path().join("rolling"), 0.3)?;
     let marking = tokio::spawn(mark(marks, world.cluster.client_of(&[1, 2, 0]), stop.clone()));
     let lost_before = swarm.figures().await?.lost;
+
     let clock = SystemClock::new();
     for number in 0..3 {
         let took = restart(&mut world, number, &clock)
@@ -49,6 +50,7 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
             .with_context(|| format!("master {}", number + 1))?;
         println!("master {} drained and ended within {:.1} s", number + 1, took.as_secs_f64());
     }
+
     // Another moment of work with every master there.
     tokio::time::sleep(4 * EVERY).await;
     stop.cancel();
@@ -60,8 +62,10 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
         marks.submitted.len()
     );
     ensure!(submitted.len() >= 6 && marks.submitted.len() >= 6, "there was no stream");
+
     settle(&world, &mut swarm, &submitted).await?;
     let figures = swarm.figures().await?;
+
     // A minion whose master leaves is handed on: it is never away.
     println!(
         "{} times a minion of {SWARM} was without a master; {} dials",
@@ -71,6 +75,7 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
     let tally = world.settle(&marks, &[0, 1, 2]).await?;
     assert_exact(&tally, marks.submitted.len() * REAL, "a rolling restart");
     ensure!(tally.interrupted == 0, "{} jobs were interrupted", tally.interrupted);
+
     let failed: Vec<_> = tally
         .views
         .iter()
@@ -78,6 +83,7 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
         .filter(|one| !one.success)
         .collect();
     ensure!(failed.is_empty(), "{failed:?}");
+
     swarm.quit().await?;
     Ok(())
 }
@@ -100,6 +106,7 @@ async fn attach(world: &World, extra: String) -> anyhow::Result<Swarm> {
         extra,
         per_second: SWARM,
     })?;
+
     swarm.wait("every key to be pending", SETTLE, |figures| figures.pending == SWARM).await?;
     world.cluster.accept_all(0).await?;
     let waits = |figures: &saltern_wire::testing::swarm::Figures| {
@@ -151,23 +158,27 @@ async fn restart(
     let began = clock.monotonic();
     let drained = cli(world, &others, &["cluster", "drain", &name, "--yes"]).await?;
     ensure!(drained.status.code() == Some(0), "{}", said(&drained));
+
     let gone = |list: &MinionList| {
         let elsewhere = |view: &saltern_wire::api::MinionView| {
             view.presence == Presence::Connected && view.master.as_deref() != Some(&name)
         };
         list.minions.iter().all(elsewhere)
     };
+
     world.cluster.wait(others[0], "every minion to be elsewhere", "/v1/minions", gone).await?;
     let process = world.cluster.fleet.masters[number].process.as_mut().context("it runs")?;
     process.terminate();
     let ending = process.wait(SETTLE).await.context("it does not end")?;
     ensure!(ending.status.code() == Some(0), "{:?}: {}", ending.status, ending.said.join("\n"));
+
     let took = clock.monotonic().saturating_sub(began);
     world.cluster.fleet.masters[number].process = None;
     world.start_master(number)?;
     world.cluster.wait_for_serving(number, SETTLE).await?;
     let undrained = cli(world, &others, &["cluster", "undrain", &name, "--yes"]).await?;
     ensure!(undrained.status.code() == Some(0), "{}", said(&undrained));
+
     // The next one goes only when this one counts again.
     let caught_up = |status: &ClusterStatus| {
         status.quorum
@@ -211,16 +222,20 @@ async fn settle(world: &World, swarm: &mut Swarm, submitted: &[Submitted]) -> an
                 "{}: {missing:?}",
                 job.jid
             );
+
             let failed: Vec<_> =
                 view.returns.iter().filter(|(_, returned)| !returned.success).take(3).collect();
             ensure!(failed.is_empty(), "{}: {failed:?}", job.jid);
+
             let first = first.get_or_insert_with(|| view.returns.clone());
             ensure!(*first == view.returns, "{}: two masters hold different returns", job.jid);
         }
     }
+
     let committed = |figures: &saltern_wire::testing::swarm::Figures| figures.waiting == 0;
     let figures = swarm.wait("every outcome to be committed", SETTLE, committed).await?;
     ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
+
     let due = (submitted.len() * SWARM) as u64;
     ensure!(figures.jobs == due, "{} starts of {due}", figures.jobs);
     Ok(())

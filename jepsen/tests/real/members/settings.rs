@@ -38,6 +38,7 @@ async fn turning_auto_accept_off_in_the_file_keeps_out_a_minion_that_is_already_
         master_extra: "auto_accept: true\n".into(),
         ..Wish::default()
     };
+
     let mut world = World::masters_of(wish).await?;
     let shell = Shell::of(&world)?;
     let findings = shell.run("saltern doctor --no-local || true")?;
@@ -131,6 +132,7 @@ async fn a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_fo
         let name = "members::settings::a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_for_systemd";
         return namespace::run_inside("-rm", name);
     }
+
     let directory = tempfile::tempdir()?;
     let path = directory.path().display();
     let mount = |arguments: &[&str]| {
@@ -139,6 +141,7 @@ async fn a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_fo
             .arg(directory.path())
             .status()
     };
+
     ensure!(
         mount(&["mount", "-t", "tmpfs", "-o", "ro", "tmpfs"])?.success(),
         "cannot mount {path}"

@@ -55,6 +55,7 @@ async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
             }
         });
     }
+
     Shell::of(&world)?.until("saltern config set profile geo")?;
 
     for number in 0..3 {
@@ -68,6 +69,7 @@ async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
         let errors: Vec<&str> = log.lines().filter(is_raft_error).collect();
         ensure!(errors.is_empty(), "master {number} logged {errors:#?}");
     }
+
     Ok(())
 }
 

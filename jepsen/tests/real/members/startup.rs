@@ -37,20 +37,24 @@ fn a_wrong_configuration_is_one_line_and_leaves_no_trace() {
     let config = dir.path().join("master.yaml");
     let root_key = dir.path().join("root.key").display().to_string();
     let init = ["init", "--root-key", &root_key];
+
     let cases = [
         ("interfase: 127.0.0.1\n", vec!["interfase", "master.yaml"]),
         ("interface: not-an-address\n", vec!["not-an-address", "master.yaml"]),
         ("publish_port: 99999\n", vec!["99999", "master.yaml"]),
         ("publish_port: 4506\n", vec!["4506", "publish_port"]),
     ];
+
     for (line, parts) in cases {
         std::fs::write(&config, format!("data_dir: {}\n{line}", data.display())).expect("a file");
         assert_refused(&master(&init, &config), 78, &parts);
         assert!(!data.exists(), "{line} left a data directory");
     }
+
     std::fs::write(&config, format!("interface: 127.0.0.1\ndata_dir: {}\n", config.display()))
         .expect("a file");
     assert_refused(&master(&init, &config), 78, &["master.yaml"]);
+
     std::fs::write(&config, format!("interface: 127.0.0.1\ndata_dir: {}\n", data.display()))
         .expect("a file");
     assert_refused(&master(&["run"], &config), 78, &["init", "join"]);
@@ -69,6 +73,7 @@ async fn a_used_port_and_a_used_directory_are_named() -> anyhow::Result<()> {
     for port in [ports.publish, ports.session, ports.mesh, ports.api] {
         moved = moved.replace(&format!("_port: {port}\n"), &format!("_port: {}\n", port + 300));
     }
+
     let second = dir.join("second.yaml");
     std::fs::write(&second, moved.replace("master.sock", "second.sock"))?;
     assert_refused(&master(&["run"], &second), 75, &["data", "in use"]);
@@ -82,6 +87,7 @@ async fn a_used_port_and_a_used_directory_are_named() -> anyhow::Result<()> {
         assert_refused(&master(&["run"], &dir.join("master.yaml")), 78, &[&port.to_string()]);
         drop(taken);
     }
+
     world.start_master(0)?;
     world.cluster.wait_for_voters(1).await?;
     Ok(())
@@ -91,6 +97,7 @@ async fn a_used_port_and_a_used_directory_are_named() -> anyhow::Result<()> {
 async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect()
 -> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
+
     // The remedy depends on the peers that the master has written down.
     eventually(async || {
         let held = Credentials::load(&SystemDisk, &world.cluster.fleet.masters[2].data())?;
@@ -103,6 +110,7 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
     })
     .await?;
     world.kill_master(2)?;
+
     let config = world.cluster.fleet.masters[2].config();
     let address = world.cluster.fleet.masters[2].address;
     let moved = std::net::Ipv4Addr::from_bits(address.to_bits() + 10).to_string();
@@ -119,18 +127,22 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
             ["the cluster knows this master with", key, value, "saltern-master rejoin", "--force"];
         assert_refused(&master(&["run", flag, value], &config), 78, &parts);
     }
+
     let text = std::fs::read_to_string(&config)?.replace(&address.to_string(), &moved);
     std::fs::write(&config, text.replace("zone: master-3", "zone: cellar"))?;
     let rejoined = master(&["rejoin", "--force"], &config);
     assert!(rejoined.status.success(), "{}", said(&rejoined));
+
     world.start_master(2)?;
     world.cluster.wait_for_voters(3).await?;
+
     let has_moved = |status: &ClusterStatus| {
         status
             .members
             .iter()
             .any(|member| member.zone == "cellar" && member.endpoints.session.host() == moved)
     };
+
     world.cluster.wait(0, "the new address and zone", "/v1/cluster/status", has_moved).await?;
     Ok(())
 }
@@ -140,6 +152,7 @@ async fn the_directory_of_another_master_is_refused_and_a_lone_master_is_not_sen
 -> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
     world.kill_master(0)?;
+
     let config = world.cluster.fleet.masters[0].config();
     for command in [&["run"][..], &["rejoin", "--force"], &["recover", "plan"]] {
         let refused = master(&[command, &["--id", "m2"]].concat(), &config);
@@ -149,11 +162,13 @@ async fn the_directory_of_another_master_is_refused_and_a_lone_master_is_not_sen
             &["belongs to the master master-1", "configured as m2", "`data_dir`"],
         );
     }
+
     assert_refused(
         &master(&["run", "--zone", "cellar"], &config),
         78,
         &["cellar", "join a new master"],
     );
+
     world.start_master(0)?;
     Ok(world.cluster.wait_for_voters(1).await?)
 }

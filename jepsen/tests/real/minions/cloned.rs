@@ -44,12 +44,14 @@ async fn scenario(masters: usize) -> anyhow::Result<()> {
         format!("{data}.copy").as_ref(),
         &environment,
     )?;
+
     shell.until("saltern minion list | grep 'minion-1: cloned'")?;
     shell.says(
         "saltern doctor --no-local",
         1,
         &["minions of minion-1: cloned", "key accept --fingerprint"],
     )?;
+
     let token = shell.run("saltern token create metrics --role viewer")?;
     for (path, part) in
         [("/metrics", "saltern_minions_cloned 1"), ("/v1/events?from=1.0", r#""act":"cloned""#)]

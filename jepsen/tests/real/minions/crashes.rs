@@ -17,6 +17,7 @@ async fn a_job_outlives_the_death_of_its_minion() -> anyhow::Result<()> {
     for _ in 0..3 {
         burst.submit(&mut client).await?;
     }
+
     wait_for_starts(&burst, 6).await?;
     let process = world.cluster.fleet.minions[0].process.take();
     process.ok_or_else(|| anyhow::anyhow!("minion-1 runs"))?.kill();
@@ -36,6 +37,7 @@ async fn a_job_that_died_with_its_minion_is_interrupted_once_and_not_run_again()
     for _ in 0..3 {
         burst.submit(&mut client).await?;
     }
+
     wait_for_starts(&burst, 6).await?;
     for number in 0..2 {
         let dir = world.cluster.fleet.minions[number].dir.clone();
@@ -43,9 +45,11 @@ async fn a_job_that_died_with_its_minion_is_interrupted_once_and_not_run_again()
         world.cluster.fleet.minions[number].process = None;
         world.cluster.fleet.start_minion(number)?;
     }
+
     let tally = world.settle(&burst, &[0, 1, 2]).await?;
     assert_exact(&tally, 6, "minions and jobs died");
     assert_eq!(tally.interrupted, 6, "every outcome says the truth");
+
     let states =
         tally.views.iter().flat_map(|view| view.returns.values().map(|returned| returned.state));
     assert!(states.into_iter().all(|state| state == Progress::Interrupted));
@@ -85,9 +89,11 @@ async fn mine_data_sent_through_one_master_is_read_through_another_before_and_af
         let view = jobs::run(&mut client, &send, Duration::from_secs(30)).await?;
         let sent = view.returns.values().next().map(|returned| returned.success);
         assert_eq!(sent, Some(true), "mine.send: {view:?}");
+
         for asked in &alive {
             let mut client = world.cluster.client(*asked);
             let path = "/v1/mine?kind=glob&target=minion-1&function=fact";
+
             // The revision of the return is handed back: this master reads at least that far.
             let revision = format!("revision={}", newest_revision(&world, alive[0]).await?);
             let entries = client.get::<Vec<MineEntry>>(path, &revision).await?.value;
@@ -99,6 +105,7 @@ async fn mine_data_sent_through_one_master_is_read_through_another_before_and_af
                 asked + 1
             );
         }
+
         if round == 1 {
             let number = world.master_of(alive[0], "minion-1").await?;
             world.kill_master(number)?;
@@ -106,6 +113,7 @@ async fn mine_data_sent_through_one_master_is_read_through_another_before_and_af
             world.cluster.wait_for_connected(left, 3).await?;
         }
     }
+
     Ok(())
 }
 

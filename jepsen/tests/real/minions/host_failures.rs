@@ -14,6 +14,7 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
             "minions::host_failures::a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job",
         );
     }
+
     let mut world = World::up(1, 1).await?;
     let shell = Shell::of(&world)?;
     let fleet = &mut world.cluster.fleet;
@@ -75,6 +76,7 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
             "minions::host_failures::a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none",
         );
     }
+
     let mut world = World::up(1, 1).await?;
     let shell = Shell::of(&world)?;
     let fleet = &mut world.cluster.fleet;

@@ -86,6 +86,7 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
                 .await
                 .with_context(|| format!("round {round}, {:?}", death.way))?;
         }
+
         std::fs::write(marks.join(ALL_KILLED), "")?;
         if !reachable {
             world
@@ -95,14 +96,17 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
                 .iter()
                 .for_each(|master| master.process.iter().for_each(|process| process.freeze()));
         }
+
         for number in 0..DEATHS.len() {
             if world.cluster.fleet.minions[number].process.is_none() {
                 world.cluster.fleet.start_minion(number)?;
             }
         }
+
         if !reachable {
             // Long enough for every minion to look at its data directory and to dial in vain.
             tokio::time::sleep(Duration::from_millis(1_500)).await;
+
             world
                 .cluster
                 .fleet
@@ -110,9 +114,11 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
                 .iter()
                 .for_each(|master| master.process.iter().for_each(|process| process.thaw()));
         }
+
         check(&world, &jobs, &marks, &format!("round {round}, masters reachable: {reachable}"))
             .await?;
     }
+
     for minion in &world.cluster.fleet.minions {
         let log = std::fs::read_to_string(minion.dir.join("log"))?;
         ensure!(
@@ -121,6 +127,7 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
             minion.id
         );
     }
+
     Ok(())
 }
 
@@ -141,12 +148,14 @@ async fn submit_all(world: &World, marks: &Path) -> anyhow::Result<Vec<Submitted
                 )
             }
         };
+
         let mark = mark_of(marks, number);
         let script = format!("echo run >> {}; {work}; echo done", mark.display());
         let id = &world.cluster.fleet.minions[number].id;
         let job = jobs::job(TargetKind::List, id, "cmd.run", &[script.into()]);
         submitted.push(jobs::submit(&mut client, &job).await?);
     }
+
     Ok(submitted)
 }
 
@@ -188,6 +197,7 @@ async fn die(
         Way::AgentByPid | Way::SupervisorByPid | Way::BothByPid => {
             let mark = mark_of(marks, number);
             until(|| mark.exists().then_some(())).await.context("the job did not start")?;
+
             let started = minion.data().join("jobs").join(format!("{jid}.started"));
             match way {
                 Way::SupervisorByPid => {
@@ -208,6 +218,7 @@ async fn die(
             }
         }
     }
+
     Ok(())
 }
 
@@ -248,12 +259,14 @@ async fn check(
                 view.returns.len(),
                 view.missing
             );
+
             let returns = first.get_or_insert_with(|| view.returns.clone());
             ensure!(
                 *returns == view.returns,
                 "{context}: masters differ: {returns:?} and {:?}",
                 view.returns
             );
+
             let outcome = view.returns.values().next().context("one")?;
             ensure!(death.outcomes.contains(&outcome.state), "{context}: {outcome:?}");
             ensure!(
@@ -261,9 +274,11 @@ async fn check(
                 "{context}: without a reason: {outcome:?}"
             );
         }
+
         let runs =
             std::fs::read_to_string(mark_of(marks, number)).unwrap_or_default().lines().count();
         ensure!(death.runs.contains(&runs), "{context}: ran {runs} times");
     }
+
     Ok(())
 }

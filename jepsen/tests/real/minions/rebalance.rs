@@ -36,6 +36,7 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
     world.cluster.wait_for_voters(3).await?;
     let output = world.saltern(&[0], &["config", "set", "failback_seconds", "1"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
+
     let mut swarm = swarm::attach(&world, MINIONS, "standby_delay_ms_max: 500\n").await?;
     swarm.wait("all standby sessions", SETTLE, |figures| figures.standby == MINIONS).await?;
 
@@ -45,6 +46,7 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
     let clock = SystemClock::new();
     world.start_master(3)?;
     let mut client = world.cluster.client_of(&[0, 1, 2]);
+
     let mut jids = Vec::new();
     let mut here = 0;
     let mut still = 0;
@@ -54,6 +56,7 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
         tokio::time::sleep(JOB_EVERY).await;
         let figures = swarm.figures().await?;
         let now = figures.masters.get(&name).copied().unwrap_or_default();
+
         // Before the first one came there is nothing that could be over.
         still = if now == here && now >= *PART.start() { still + 1 } else { 0 };
         here = now;
@@ -62,12 +65,14 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
             "{now} of {MINIONS} minions came to {name}: {figures:?}"
         );
     }
+
     println!(
         "{here} of {MINIONS} minions work through {name}, {:.1} s after its start",
         clock.monotonic().as_secs_f64()
     );
     ensure!(PART.contains(&here), "{here} of {MINIONS} minions are no quarter");
     let called = world.figure(3, "saltern_minion_moves_total{reason=\"failback\"}")?;
+
     // A minion may have come because its master was lost to it: that happens on a busy machine.
     ensure!(called > 0.0, "{here} minions came to {name}, and it called none of them");
 
@@ -83,6 +88,7 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
         }
         ensure!(views[0].returns == views[1].returns, "{jid}: two masters hold different returns");
     }
+
     let figures = swarm.figures().await?;
     ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
     let starts = jids.len() * MINIONS;
@@ -92,6 +98,7 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
         figures.jobs,
         jids.len()
     );
+
     ensure!(figures.ready == MINIONS, "{figures:?}");
     swarm.quit().await?;
     Ok(())
@@ -107,6 +114,7 @@ async fn three_of_four() -> anyhow::Result<World> {
         master_extra: CALM.into(),
         ..Plan::default()
     };
+
     let mut fleet = Fleet::lay_out(plan)?;
     let ca_fingerprint = fleet.init()?;
     fleet.start_master(0)?;
@@ -117,5 +125,6 @@ async fn three_of_four() -> anyhow::Result<World> {
         world.cluster.fleet.join(number, &token)?;
         world.start_master(number)?;
     }
+
     Ok(world)
 }

@@ -32,6 +32,7 @@ async fn at_128_kbit_a_download_costs_no_session() -> anyhow::Result<()> {
     if !namespace::is_inside() {
         return run_inside("at_128_kbit_a_download_costs_no_session");
     }
+
     let testbed = slow_testbed().await?;
 
     // This takes longer than the minion waits for a pong or a keepalive.
@@ -46,6 +47,7 @@ async fn at_128_kbit_a_large_return_costs_no_session() -> anyhow::Result<()> {
     if !namespace::is_inside() {
         return run_inside("at_128_kbit_a_large_return_costs_no_session");
     }
+
     let testbed = slow_testbed().await?;
 
     // This takes longer than a call's deadline, and longer than a master lets a minion be silent.
@@ -61,6 +63,7 @@ async fn at_128_kbit_a_large_job_costs_no_session() -> anyhow::Result<()> {
     if !namespace::is_inside() {
         return run_inside("at_128_kbit_a_large_job_costs_no_session");
     }
+
     let testbed = slow_testbed().await?;
 
     // This takes longer than the minion waits for a keepalive.
@@ -77,6 +80,7 @@ async fn every_connection_uses_bbr_although_its_route_says_cubic() -> anyhow::Re
     if !namespace::is_inside() {
         return run_inside("every_connection_uses_bbr_although_its_route_says_cubic");
     }
+
     let mut testbed = Testbed::start(2, "", "").await?;
     testbed
         .connect_through(AccessLink { round_trip: SLOW_LINK.round_trip / 10, ..SLOW_LINK })
@@ -90,6 +94,7 @@ async fn every_connection_uses_bbr_although_its_route_says_cubic() -> anyhow::Re
             "{member}: {algorithms:?}"
         );
     }
+
     Ok(())
 }
 
@@ -98,6 +103,7 @@ async fn a_refused_algorithm_is_logged_once_and_reported_by_doctor() -> anyhow::
     if !namespace::is_inside() {
         return run_inside("a_refused_algorithm_is_logged_once_and_reported_by_doctor");
     }
+
     let setting = "tcp_congestion: absent\n";
     let mut testbed = Testbed::start(2, setting, setting).await?;
 

@@ -54,12 +54,14 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
     };
     let others = others_of(number);
     let name = world.cluster.fleet.masters[number].name.clone();
+
     // One that has just started hears within seconds where every minion is.
     let known =
         |list: &MinionList| list.minions.iter().all(|view| view.presence == Presence::Connected);
     world.cluster.wait(others[0], "every minion to be known", "/v1/minions", known).await?;
     let output = world.saltern(&others, &["minion", "move", "minion-[1-3]", "--to", &name])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
+
     world.wait_for_second_sessions(MINIONS).await?;
     let orphans = attached_to(world, number, others[0]).await?;
     let promoted = came(world, &others, "lost")?;
@@ -72,9 +74,11 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
         Fault::Killed => world.kill_master(number)?,
         Fault::Frozen => process_of(world, number)?.freeze(),
     }
+
     for _ in 0..JOBS {
         submit(&mut burst, world, &others, &began).await?;
     }
+
     let times = works_through_others(world, &burst, number, &began).await?;
     let own: Vec<Duration> = times
         .iter()
@@ -93,6 +97,7 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
         "only {promoted} of {} came for a lost master",
         orphans.len()
     );
+
     match fault {
         Fault::Killed => world.start_master(number)?,
         Fault::Frozen => {
@@ -106,10 +111,12 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
             process_of(world, number)?.thaw();
         }
     }
+
     world.cluster.wait_for_serving(number, SETTLE).await?;
     let tally = world.settle(&burst, &[others[0], others[1], number]).await?;
     assert_exact(&tally, burst.submitted.len() * MINIONS, &format!("{fault:?}"));
     ensure!(tally.interrupted == 0, "{} jobs were interrupted", tally.interrupted);
+
     let starts = burst.starts();
     ensure!(starts.len() == burst.submitted.len() * MINIONS, "{} starts on the disk", starts.len());
     world.wait_for_second_sessions(MINIONS).await
@@ -134,11 +141,13 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     let there = attached_to(&world, number, number).await?.len();
     let output = world.saltern(&[0, 1, 2], &["minion", "move", "minion-*", "--to", &to])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
+
     let words = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(
         words.starts_with(&format!("moved {} of {MINIONS} minions, {there} ", MINIONS - there)),
         "{words}"
     );
+
     let all_there = |list: &MinionList| {
         list.minions
             .iter()
@@ -147,6 +156,7 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     for asked in 0..3 {
         world.cluster.wait(asked, "all minions to be there", "/v1/minions", all_there).await?;
     }
+
     let moved = async {
         loop {
             let event: serde_json::Value = serde_json::from_str(&events.next().await?.data)?;
@@ -155,6 +165,7 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
             }
         }
     };
+
     let event = tokio::time::timeout(SETTLE, moved).await??;
     ensure!(event["data"]["minions"][0]["to"] == to.as_str(), "{event}");
 
@@ -168,6 +179,7 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
         "{}",
         said(&output)
     );
+
     let have_left = |list: &MinionList| {
         let mut sent =
             list.minions.iter().filter(|view| ["minion-1", "minion-2"].contains(&view.id.as_str()));
@@ -190,6 +202,7 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     ensure!(output.status.code() == Some(1), "{}", said(&output));
     ensure!(words.starts_with("moved 1 of 2 minions, 1 stayed\n"), "{words}");
     ensure!(words.contains("minion-9: it is disconnected since "), "{words}");
+
     refused(&mut world, number, others).await?;
     columns(&mut world, others[0]).await
 }
@@ -199,6 +212,7 @@ async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow
     let name = |world: &World, number: usize| world.cluster.fleet.masters[number].name.clone();
     let draining = name(world, others[1]);
     let dead = name(world, number);
+
     let check = |world: &World, arguments: &[&str], code: i32, parts: &[&str]| {
         let output = world.saltern(&[others[0]], arguments)?;
         let words = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -206,21 +220,25 @@ async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow
         ensure!(parts.iter().all(|part| words.contains(part)), "{arguments:?}: {words}");
         Ok(())
     };
+
     check(
         world,
         &["minion", "move", "mail-*"],
         2,
         &["no accepted minion matches \"mail-*\"", "was moved"],
     )?;
+
     let known = ["there is no master \"m9\"", &draining, &dead];
     check(world, &["minion", "move", "minion-1", "--to", "m9"], 1, &known)?;
     let output = world.saltern(&[others[0]], &["cluster", "drain", &draining, "--yes"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
+
     let remedy = format!("saltern cluster undrain {draining}");
     let parts = [&*format!("master {draining} is draining"), &remedy];
     check(world, &["minion", "move", "minion-1", "--to", &draining], 1, &parts)?;
     let output = world.saltern(&[others[0]], &["cluster", "undrain", &draining, "--yes"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
+
     world.kill_master(number)?;
     let down = format!("master {dead} does not answer");
     let is_down = |status: &ClusterStatus| {
@@ -246,6 +264,7 @@ async fn columns(world: &mut World, asked: usize) -> anyhow::Result<()> {
                 view.round_trip_us.is_some() && view.last_job == Some(jid) && view.version.is_some()
             })
     };
+
     world.cluster.wait(asked, "every round trip to be known", "/v1/minions", measured).await?;
     let output = world.saltern(&[asked], &["minion", "list", "-o", "table"])?;
     let words = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -255,6 +274,7 @@ async fn columns(world: &mut World, asked: usize) -> anyhow::Result<()> {
         "{words}"
     );
     ensure!(words.contains(" ms ") && words.contains(&jid.to_string()), "{words}");
+
     let coverage = format!("connected {} of {MINIONS} (2/3 masters)", MINIONS - 1);
     ensure!(words.contains(&coverage), "{words}");
     Ok(())
@@ -342,6 +362,7 @@ async fn works_through_others(
                 times.entry(minion).or_insert_with(|| began.monotonic());
             }
         }
+
         ensure!(
             began.monotonic() < SETTLE,
             "after {SETTLE:?} only {} of {MINIONS} work: {times:?}",
@@ -349,8 +370,10 @@ async fn works_through_others(
         );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+
     // What they do with it comes back through others, too.
     let name = &world.cluster.fleet.masters[gone].name;
+
     let view = jobs::wait(
         &mut world.cluster.client_of(&others_of(gone)),
         burst.submitted[last].jid,

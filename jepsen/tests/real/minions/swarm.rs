@@ -36,6 +36,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
         swarm.wait("all standby sessions", SETTLE, |figures| figures.standby == MINIONS).await?;
     steps.end("every minion has a standby session");
     let attempts = figures.attempts;
+
     let (name, orphans) =
         figures.masters.iter().max_by_key(|(_, count)| **count).context("attached somewhere")?;
     let number = world
@@ -51,6 +52,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     let mut jids = Vec::new();
     let mut killed = None;
     swarm.events();
+
     for job in 0..JOBS {
         if job == JOBS / 2 {
             killed = Some(steps.clock.wall_unix_micros());
@@ -59,6 +61,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
         let sleep = jobs::for_all("test.sleep", &[serde_json::json!(0.3)]);
         jids.push(jobs::submit(&mut client, &sleep).await?.jid);
     }
+
     let killed = killed.context("it was killed")?;
     let moved = |figures: &saltern_wire::testing::swarm::Figures| {
         figures.ready == MINIONS && !figures.masters.contains_key(name)
@@ -66,6 +69,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     swarm.wait("every minion to work through a survivor", SETTLE, moved).await?;
     steps
         .end("a master is killed in the middle of jobs, and every minion works through a survivor");
+
     // The count covers all minions, and on a busy machine it is not only those of the dead master
     // that dial again. More than one attempt for each minion would be a storm.
     let attempts = swarm.figures().await?.attempts - attempts;
@@ -73,6 +77,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
         attempts <= MINIONS as u64,
         "{attempts} attempts after {orphans} minions lost their master"
     );
+
     let mut gaps: Vec<u64> = swarm
         .events()
         .into_iter()
@@ -85,6 +90,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
         gaps.get(gaps.len().saturating_sub(1) * part / 100)
             .map_or(0, |at_us| (at_us - killed) / 1000)
     };
+
     println!(
         "{name}{led} killed with {orphans} minions: they work again after {} ms (half of them), \
          {} ms (nine in ten) and {} ms, {attempts} attempts",
@@ -98,6 +104,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
         for survivor in &survivors {
             views.push(jobs::wait(&mut world.cluster.client(*survivor), *jid, SETTLE).await?);
         }
+
         ensure!(
             views.iter().all(is_whole),
             "{jid}: {:?}",
@@ -105,6 +112,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
         );
         ensure!(views[0].returns == views[1].returns, "{jid}: two masters hold different returns");
     }
+
     steps.end("every job is answered by all");
     let figures = swarm.figures().await?;
     ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
@@ -113,6 +121,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
         "{} starts of {JOBS} jobs on {MINIONS} minions",
         figures.jobs
     );
+
     swarm.wait("every outcome to be committed", SETTLE, |figures| figures.waiting == 0).await?;
     world.start_master(number)?;
     world.cluster.wait_for_serving(number, SETTLE).await?;
@@ -120,6 +129,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     restart_all(&mut world, &mut swarm, &mut steps).await?;
     let figures = swarm.figures().await?;
     ensure!(figures.jobs == ((JOBS + 1) * MINIONS) as u64 && figures.doubled == 0, "{figures:?}");
+
     swarm.quit().await?;
     Ok(())
 }
@@ -142,9 +152,11 @@ async fn restart_all(
     for number in 0..3 {
         world.kill_master(number)?;
     }
+
     for number in 0..3 {
         world.start_master(number)?;
     }
+
     let all = MINIONS as u64;
     swarm
         .wait("every minion to have noticed", SETTLE, |figures| figures.lost >= lost + all)
@@ -181,10 +193,12 @@ async fn attach(world: &mut World, steps: &mut Steps) -> anyhow::Result<Swarm> {
         extra: "standby_delay_ms_max: 1000\n".into(),
         per_second: MINIONS,
     })?;
+
     swarm.wait("every key to be pending", SETTLE, |figures| figures.pending == MINIONS).await?;
     steps.end("every key is pending");
     let accepted = world.cluster.accept_all(0).await?;
     ensure!(accepted.changed.len() == MINIONS, "{} keys were accepted", accepted.changed.len());
+
     swarm.wait("every minion to work", SETTLE, |figures| figures.ready == MINIONS).await?;
     steps.end("every minion works");
     Ok(swarm)
@@ -200,6 +214,7 @@ async fn ping(world: &World, steps: &mut Steps) -> anyhow::Result<()> {
                 .await?;
         ensure!(is_whole(&view), "missing: {:?}", view.missing.iter().take(3).collect::<Vec<_>>());
         steps.end("every minion has answered a ping, and all of it is committed");
+
         let after = Group::look(world)?;
         let elections = after.term - before.term;
         let unanswered = after.unanswered - before.unanswered;
@@ -209,10 +224,12 @@ async fn ping(world: &World, steps: &mut Steps) -> anyhow::Result<()> {
             after.longest * 1e3,
             after.limit * 1e3
         );
+
         if elections < 1.0 || unanswered > 0.0 || after.longest > after.limit {
             return Ok(());
         }
     }
+
     anyhow::bail!(
         "each of {RESTLESS_MAX} pings brought an election, \
          although every heartbeat was answered in time"
@@ -282,6 +299,7 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
         extra: String::new(),
         per_second: FEW,
     };
+
     let mut swarm = Swarm::start(&wanted)?;
     swarm.wait("every key to be pending", SETTLE, |figures| figures.pending == FEW).await?;
     world.cluster.accept_all(0).await?;
@@ -308,6 +326,7 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
     let marked =
         jobs::submit(&mut client, &jobs::for_all("test.echo", &[serde_json::json!("mark:frozen")]))
             .await?;
+
     let mark = |done: saltern_wire::testing::swarm::Done| done.mark.map_or(0, |mark| mark.count);
     let ran = async {
         while mark(swarm.order("mark frozen").await?) < FEW as u64 - 3 {
@@ -315,21 +334,25 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
         }
         anyhow::Ok(())
     };
+
     tokio::time::timeout(SETTLE, ran).await??;
     let view = jobs::look_up(&mut client, marked.jid).await?;
     ensure!(view.returns.len() <= FEW - 3, "who stands still does not answer");
     ensure!(swarm.order("thaw").await?.minions == 3);
+
     let view = jobs::wait(&mut client, marked.jid, SETTLE).await?;
     ensure!(view.returns.len() == FEW && view.missing.is_empty(), "{:?}", view.missing);
 
     let error = swarm.order("melt").await.expect_err("there is no such order").to_string();
     ensure!(error.contains("is no order"), "{error}");
     swarm.quit().await?;
+
     // The same directory, the same keys: no minion has to be accepted again.
     let mut swarm = Swarm::start(&wanted)?;
     let figures =
         swarm.wait("every minion to work again", SETTLE, |figures| figures.ready == FEW).await?;
     ensure!(figures.pending == 0);
+
     swarm.quit().await?;
     Ok(())
 }

@@ -18,9 +18,11 @@ async fn whatever_strangers_do_the_fleets_jobs_complete() -> anyhow::Result<()> 
     let report = run(Options { seed: 1, time: Duration::from_secs(8), minions: 4 }).await?;
     println!("{report}");
     let mut faults = report.faults();
+
     // Some attacks wait longer for their end than this run takes.
     faults.retain(|fault| !fault.contains("never struck"));
     assert_eq!(faults, Vec::<String>::new(), "the limit of memory is {GROWTH_KIB_MAX} KiB");
+
     let struck: u64 = report.strikes.values().map(|strikes| strikes.done + strikes.cut).sum();
     assert!(struck > 300, "only {struck} strikes");
     Ok(())
@@ -72,6 +74,7 @@ async fn a_minion_that_reports_the_id_of_another_is_matched_by_its_own() -> anyh
         let [Ok(Answer::Mine(entries))] = answers.as_slice() else { anyhow::bail!("{answers:?}") };
         counts.push(entries.len());
     }
+
     assert_eq!(counts, [1, 0, 0]);
     Ok(())
 }

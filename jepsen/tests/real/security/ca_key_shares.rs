@@ -25,6 +25,7 @@ fn credentials(world: &World, number: usize) -> anyhow::Result<Credentials> {
 /// Waits until the shares in force on the disks of these masters make up the CA's key.
 pub async fn wait_for_key(world: &World, masters: &[usize]) -> anyhow::Result<()> {
     let ca = credentials(world, 0)?.ca;
+
     // A master erases its older share once the newer one is in force.
     let only = |shares: &Keyring| {
         shares
@@ -63,6 +64,7 @@ async fn remove(world: &mut World, number: usize) -> anyhow::Result<()> {
 async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Applied> {
     let mesh = Mesh::new(Arc::new(TlsMesh::of(hostile)?));
     mesh.learn(&hostile.master_list.peek()?);
+
     let proposal = Box::new(Proposal {
         request: None,
         by: MasterId(1),
@@ -70,6 +72,7 @@ async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Appl
         command,
         actor: None,
     });
+
     let request = Request::Propose { proposal, bulk: false, deadline_ms: 10_000 };
     let taken = async {
         loop {
@@ -83,6 +86,7 @@ async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Appl
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
+
     tokio::time::timeout(SETTLE, taken).await.context("no master leads")
 }
 
@@ -97,6 +101,7 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
         number: 9,
         commitments: Vec::new(),
     };
+
     let force_new_cluster = MasterCommand::ForceNewCluster {
         cluster: hostile.cluster,
         ca_certificate_pem: String::new(),
@@ -105,10 +110,12 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
         level: 1,
         master_list: hostile.master_list.clone(),
     };
+
     for command in [Command::Secret(share), Command::Master(force_new_cluster)] {
         let refused = forward(&hostile, command).await?.err().context("it was carried out")?;
         ensure!(refused.to_string().contains("from no other master"), "{refused}");
     }
+
     let set = SettingsCommand::Set { name: "job_ttl_ms".into(), value: 4321.into() };
     forward(&hostile, Command::Settings(set)).await??;
     let path = format!("/v1/audit?via={}", hostile.master);

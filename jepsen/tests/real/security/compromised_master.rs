@@ -68,6 +68,7 @@ impl Insider {
         if let Request::KeepSecret { secret, .. } = request {
             self.secrets.insert(*secret.0);
         }
+
         for answer in &answers {
             if let Response::StateSecret(Some((_, secret))) = answer {
                 self.secrets.insert(*secret.0);
@@ -106,6 +107,7 @@ impl Insider {
             wanted: Signable::Certificate(*master),
             commitments: BTreeMap::new(),
         };
+
         let presence = PresenceUpdate {
             congestion_refusal: None,
             boot: 1,
@@ -151,9 +153,11 @@ impl Insider {
             Request::Dispatch { minions: vec![Ordinal(1)], to: Some(*master) },
             Request::HandOver { to: Some(leader) },
         ];
+
         for number in [in_force, in_force + 1] {
             requests.extend([Request::FormShare { number }, Request::DealPart { number }]);
         }
+
         requests.extend((1..=4).map(plant));
         requests.push(Request::Rejoin(Box::new(RejoinRequest::new(
             as_master,
@@ -263,6 +267,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     for request in &attacks {
         thief.tell_all(request).await;
     }
+
     if role == LastRole::Leader {
         shell.until(&format!(
             "{saltern} cluster transfer-leader {} --yes",
@@ -275,17 +280,20 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     // The thief tries everything again, and is told nothing.
     let mut gains = Vec::new();
     let after_removal = settled_secret(&world).await?;
+
     for request in &attacks {
         let mut answers = Vec::new();
         for master in [MasterId(1), MasterId(2)] {
             answers.extend(thief.mesh.ask(master, Channel::Work, request, ASK_WITHIN).await);
         }
+
         answers.retain(|answer| {
             !matches!(
                 answer,
                 Response::Expelled(_) | Response::Failed(_) | Response::Rejoined(Err(_))
             )
         });
+
         gains.extend(
             answers.iter().map(|answer| format!("{} was answered with {answer:?}", kind(request))),
         );
@@ -294,6 +302,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     // Neither this state secret nor the next one is among those that the thief has, or that are on
     // the removed master's disk.
     shell.until(&format!("{saltern} cluster rotate-secrets --yes"))?;
+
     let removed = load(&world, STOLEN)?;
     for (when, secret) in
         [("removal", after_removal), ("next rotation", settled_secret(&world).await?)]
@@ -325,6 +334,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
             gains.push(format!("its machine {name} joined, and was given the state secret"));
         }
     }
+
     ensure!(gains.is_empty(), "the thief has gained: {gains:#?}");
 
     shell.says(
@@ -334,6 +344,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     )?;
     let length = shell.until(&format!("{saltern} run minion-1 pillar.get length unmask=True"))?;
     ensure!(length.ends_with(" 21"), "the secret from before the theft does not open: {length}");
+
     world.cluster.join_token(1).await?;
     Ok(())
 }
@@ -372,9 +383,11 @@ async fn a_state_secret_that_no_master_holds_is_replaced() -> Result<()> {
         std::fs::write(data.join("state.secret"), "07".repeat(32))?;
         std::fs::write(data.join(RING_FILE), "")?;
     }
+
     for number in 0..3 {
         world.start_master(number)?;
     }
+
     world.cluster.wait_for_serving(0, SETTLE).await?;
 
     eventually(async || {
@@ -402,6 +415,7 @@ impl MeshService for WrongDealer {
                 .await
                 .unwrap_or_else(|_| refusal());
         }
+
         if let Request::CommitToSharing { from, sharing } = &request
             && let Some(share) =
                 credentials.shares.candidate(*from).and_then(|bytes| Share::from_bytes(&bytes).ok())
@@ -412,6 +426,7 @@ impl MeshService for WrongDealer {
                 sharing,
             ));
         }
+
         if matches!(request, Request::DealPart { .. }) {
             Response::Part(Hidden([7; 32].into()))
         } else {
@@ -446,6 +461,7 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
     wait_for_key(&world, &[0, 1, 2, 3, 4]).await?;
     world.kill_master(0)?;
     let thief = Insider::steal(&world, 0)?;
+
     let transport = TlsMesh::of(&thief.credentials)?;
     let address = thief.credentials.endpoints.mesh.clone();
     let stop = CancellationToken::new();
@@ -464,6 +480,7 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
     let shell = Shell::of(&world)?;
     let masters = &world.cluster.fleet.masters;
     let saltern = format!("saltern --server unix://{}", masters[1].socket().display());
+
     for number in 1..5 {
         eventually(async || {
             let status =
@@ -476,6 +493,7 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
         })
         .await?;
     }
+
     let before = load(&world, 1)?.shares.newest().context("a share")?.0;
     shell.run(&format!("timeout 120 {saltern} cluster remove {} --yes", masters[4].name))?;
 

@@ -51,6 +51,7 @@ impl Stranger {
         );
         stream.write_all(request.as_bytes()).await?;
         let mut answer = Vec::new();
+
         // A peer that ends TCP without ending TLS has said what it had to say.
         let _ = stream.read_to_end(&mut answer).await;
         Ok((key, String::from_utf8_lossy(&answer).into_owned()))
@@ -68,11 +69,13 @@ fn forgeries(name: &str, key: PublicKey) -> anyhow::Result<Vec<Value>> {
         mesh: address(4510),
         api: address(4511),
     };
+
     let name = name.to_owned();
     let region = "default".to_owned();
     let zone = "default".to_owned();
     let joiner = Joiner { name, public_key: key, endpoints, region, zone, level: LEVEL };
     let guess = JoinSecret("00".repeat(16));
+
     // Before joiners signed, this was answered with the state secret.
     let mut unsigned = serde_json::to_value(&joiner)?;
     unsigned["secret"] = json!(guess);
@@ -92,6 +95,7 @@ async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_
     let mut world = World::up(3, 1).await?;
     let ca = world.cluster.ca_fingerprint.parse()?;
     let stranger = Stranger(TlsConnector::from(Arc::new(client(&Trust::Fingerprint(ca))?)));
+
     let port = world.cluster.fleet.ports().api;
     let masters: Vec<(String, SocketAddr)> = world
         .cluster
@@ -116,6 +120,7 @@ async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_
 
     let mut client = world.cluster.client(0);
     let after = world.cluster.wait_for_serving(0, SETTLE).await?;
+
     let places = |status: &ClusterStatus| -> Vec<_> {
         status
             .members
@@ -123,10 +128,12 @@ async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_
             .map(|member| (member.name.clone(), member.endpoints.clone()))
             .collect()
     };
+
     assert_eq!(
         (places(&after), after.master_list, after.quorum),
         (places(&before), before.master_list, true)
     );
+
     let pinged =
         jobs::run(&mut client, &jobs::for_all("test.ping", &[]), Duration::from_secs(20)).await?;
     assert_eq!(pinged.returns.len(), 1);
@@ -153,6 +160,7 @@ async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -
         let (_, answer) = stranger.join((master.address, port).into(), &forgery).await?;
         assert!(answer.starts_with("HTTP/1.1 4"), "{answer}");
     }
+
     let log = std::fs::read_to_string(master.dir.join("log"))?;
     let noted = world
         .cluster
@@ -161,6 +169,7 @@ async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -
         .await?
         .value
         .to_string();
+
     for written in [log, noted] {
         assert!(
             written.contains(&name[..20]) && !written.contains(&name[..2000]),
@@ -168,5 +177,6 @@ async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -
             written.len()
         );
     }
+
     Ok(())
 }

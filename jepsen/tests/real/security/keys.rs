@@ -68,13 +68,16 @@ async fn a_key_is_submitted_at_one_master_accepted_at_a_second_and_effective_at_
         world.cluster.fleet.write_minion(number, &pin)?;
         world.cluster.fleet.start_minion(number)?;
     }
+
     for minion in ["minion-1", "minion-2"] {
         wait_for_key(&mut world, 1, minion, Some(KeyState::Pending)).await?;
     }
+
     let refused =
         ping(&world, 0, "minion-1").await.expect_err("a pending minion is no target").to_string();
     assert!(refused.contains("No minions matched the target"), "{refused}");
     assert_eq!(decide(&world, 1, "accept", "minion-1").await?.changed.len(), 1);
+
     wait_for_key(&mut world, 2, "minion-1", Some(KeyState::Accepted)).await?;
     world.cluster.wait_for_connected(2, 1).await?;
     assert_eq!(ping(&world, 2, "*").await?, ["minion-1"], "the pending one is not asked");
@@ -93,9 +96,11 @@ async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_
 
     // Rejected through one master: its session ends wherever it is, and the key gets it nowhere.
     assert_eq!(decide(&world, here, "reject", "minion-1").await?.changed.len(), 1);
+
     // The minion itself is stopped before its key is deleted, or it would enrol again at once.
     world.cluster.fleet.minions[1].process = None;
     assert_eq!(decide(&world, leader, "delete", "minion-2").await?.changed.len(), 1);
+
     for asked in [leader, here] {
         let others = |list: &MinionList| list.minions.len() == 2;
         world.cluster.wait(asked, "two accepted minions", "/v1/minions", others).await?;
@@ -122,6 +127,7 @@ async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_
     wait_for_key(&mut world, away, "minion-2", Some(KeyState::Pending)).await?;
     world.cluster.fleet.minions[0].process = None;
     world.cluster.fleet.start_minion(0)?;
+
     let log = world.cluster.fleet.minions[0].dir.join("log");
     let told = async {
         while !std::fs::read_to_string(&log).unwrap_or_default().to_lowercase().contains("rejected")
@@ -129,6 +135,7 @@ async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
+
     tokio::time::timeout(Duration::from_secs(20), told)
         .await
         .map_err(|_| anyhow::anyhow!("the minion says that it is rejected"))?;
@@ -155,12 +162,14 @@ async fn an_impersonator_and_a_stranger_to_the_ca_get_nothing() -> anyhow::Resul
     world.cluster.fleet.start_minion(1)?;
     let denied = |keys: &Vec<KeyView>| keys.iter().any(|key| key.state == KeyState::Denied);
     world.cluster.wait(0, "the impersonator's key to be denied", "/v1/keys", denied).await?;
+
     let view = {
         let mut client = world.cluster.client(0);
         let mut job = jobs::for_all("test.ping", &[]);
         job.ttl_ms = Some(1_500);
         jobs::run(&mut client, &job, Duration::from_secs(20)).await?
     };
+
     assert!(view.returns.is_empty(), "the impersonator returned: {:?}", view.returns);
     assert_eq!(view.missing.len(), 1, "the real one is missing, with a reason: {:?}", view.missing);
 
@@ -199,12 +208,14 @@ async fn a_decision_that_found_nothing_stays_refused_under_its_request_id() -> a
     let first = again().post::<_, KeyChanges>("/v1/keys/accept", &of("minion-1")).await;
     let refused = first.expect_err("there is no such key yet").to_string();
     assert!(refused.contains("matches no"), "{refused}");
+
     let pin = world.cluster.ca_fingerprint.clone();
     world.cluster.fleet.write_minion(0, &pin)?;
     world.cluster.fleet.start_minion(0)?;
     wait_for_key(&mut world, 0, "minion-1", Some(KeyState::Pending)).await?;
     let second = again().post::<_, KeyChanges>("/v1/keys/accept", &of("minion-1")).await?.value;
     assert_eq!(second, KeyChanges::default(), "the first answer");
+
     wait_for_key(&mut world, 0, "minion-1", Some(KeyState::Pending)).await?;
     assert_eq!(decide(&world, 0, "accept", "minion-1").await?.changed.len(), 1, "under another id");
     Ok(())

@@ -20,6 +20,7 @@ async fn open_world() -> anyhow::Result<Option<World>> {
         println!("skipped: only root can be another user");
         return Ok(None);
     }
+
     let world = World::up(1, 0).await?;
     let master = &world.cluster.fleet.masters[0];
     for path in [master.config(), master.socket()] {
@@ -27,6 +28,7 @@ async fn open_world() -> anyhow::Result<Option<World>> {
             std::fs::set_permissions(dir, Permissions::from_mode(0o755))?;
         }
     }
+
     std::fs::set_permissions(master.config(), Permissions::from_mode(0o644))?;
     Ok(Some(world))
 }
@@ -63,12 +65,14 @@ async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow
             publish(&world, library)?;
         }
     }
+
     let dir = |name: &str, owner: u32, mode: u32| {
         let path = world.dir.path().join(name);
         std::fs::create_dir(&path)?;
         std::fs::set_permissions(&path, Permissions::from_mode(mode))?;
         chown(&path, Some(owner), Some(owner)).map(|()| path)
     };
+
     let safe = dir("private", 0, 0o700)?;
     let victim = dir("victim", 0, 0o755)?;
     let home = dir("home", USER, 0o700)?;
@@ -94,6 +98,7 @@ async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow
         let done = as_root(&world, &home.join(name), words)?;
         ensure!(done.status.success(), "{words:?}: {}", said(&done));
     }
+
     let foreign =
         Command::new("find").arg(&home).args(["-not", "-uid", &USER.to_string()]).output()?;
     ensure!(foreign.status.success() && foreign.stdout.is_empty(), "{}", said(&foreign));
@@ -118,6 +123,7 @@ async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Res
     let ask = |user| {
         Command::new(&cli).args(["key", "list"]).env("SALTERN_SERVER", &socket).uid(user).output()
     };
+
     // Repeated, because a master closes idle connections and this machine may be slow.
     let hog = async {
         loop {
@@ -125,12 +131,14 @@ async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Res
             for _ in 0..600 {
                 held.extend(UnixStream::connect(&socket).await);
             }
+
             let other = said(&ask(USER)?);
             if !ask(0)?.status.success() {
                 return anyhow::Ok(other);
             }
         }
     };
+
     let other = tokio::time::timeout(SETTLE, hog)
         .await
         .context("each process has a share of its own")??;

@@ -116,9 +116,11 @@ pub async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
             generation_min: 0,
         },
     };
+
     let address = Address::new(fleet.masters[0].address.to_string(), fleet.ports().session);
     let link = ZmqTransport::new(ConnectionLimits::default())?.dial(&address).await?;
     let mut session = Session::open(link, &credentials, &SystemEntropy, SETTLE).await?;
+
     let attach = Attach {
         version: "0".into(),
         incarnation: 1,
@@ -129,6 +131,7 @@ pub async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
         level: LEVEL,
         agent: Default::default(),
     };
+
     session.sender.send(&ToMaster::Attach(attach)).await?;
     Ok(session)
 }
@@ -137,6 +140,7 @@ pub async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
 async fn flood(testbed: Arc<Testbed>, session: Session) {
     let Session { mut sender, mut receiver, .. } = session;
     let reading = async { while receiver.recv().await.is_ok() {} };
+
     let writing = async {
         let outcome = Outcome {
             kind: OutcomeKind::Finished,
@@ -145,6 +149,7 @@ async fn flood(testbed: Arc<Testbed>, session: Session) {
             value: Value::String("flood".into()),
             duration_ms: 1,
         };
+
         for sequence in 1..u64::MAX {
             testbed.turn_of(&mut sender).await;
             let jids = (0..500).map(|number| {
@@ -153,15 +158,18 @@ async fn flood(testbed: Arc<Testbed>, session: Session) {
                 );
                 JobId::mint(time, 7)
             });
+
             let parts =
                 jids.filter_map(|jid| ReturnPart::split(jid, &outcome).ok()).flatten().collect();
             let call = ToMaster::Call { sequence, deadline_ms: 10_000, call: Call::Return(parts) };
             if sender.send(&call).await.is_err() {
                 return;
             }
+
             testbed.returns.fetch_add(500, Relaxed);
         }
     };
+
     tokio::select! {
         () = reading => {}
         () = writing => {}
@@ -194,6 +202,7 @@ async fn hog(testbed: Arc<Testbed>) {
             testbed.connections.fetch_add(1, Relaxed);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+
         // Until the master has cut the last of them: a peer that hangs up by itself is not
         // reported.
         if let Some(last) = held.last_mut() {
@@ -235,6 +244,7 @@ async fn time(
                 Err(_) => tokio::time::sleep(AGAIN).await,
             }
         };
+
         let mut events = client.events(&format!("/v1/jobs/{jid}/events"), "", None).await?;
         loop {
             match serde_json::from_str(&events.next().await?.data)? {
@@ -244,6 +254,7 @@ async fn time(
             }
         }
     };
+
     tokio::time::timeout(SETTLE, follow)
         .await
         .with_context(|| format!("waited for {}", job.target.expression))??;
@@ -263,6 +274,7 @@ async fn round(world: &World, number: usize) -> anyhow::Result<[Duration; 2]> {
         took[usize::from(wide)]
             .push(time(world, at % 3, &job, if wide { MINIONS } else { 1 }).await?);
     }
+
     took.iter_mut().for_each(|took| took.sort());
     Ok(took.map(|took| took[(took.len() * 99 / 100).min(took.len() - 1)]))
 }
@@ -323,6 +335,7 @@ fn names(world: &World, master: usize, who: &str, labels: &[&str]) -> anyhow::Re
         line.contains(&format!("\"who\":\"{who}\""))
             && labels.iter().any(|label| line.contains(label))
     });
+
     let counted = metrics(world, master)?.lines().any(|line| {
         let labelled = labels.iter().any(|label| line.contains(&format!("=\"{label}\"")));
         labelled
@@ -346,6 +359,7 @@ async fn named(world: &World, masters: &[usize], who: &str, labels: &[&str]) -> 
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
+
     let waited = tokio::time::timeout(SETTLE, look).await;
     waited.with_context(|| {
         let told = masters
@@ -375,6 +389,7 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         world.cluster.fleet.masters[0].address,
         world.cluster.fleet.ports().session,
     ));
+
     let (lead, attack) = watch::channel(false);
     let testbed = Arc::new(Testbed {
         session,
@@ -383,16 +398,19 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         connections: AtomicU64::new(0),
         rubbish: AtomicU64::new(0),
     });
+
     let mut offenders = JoinSet::new();
     offenders.spawn(flood(Arc::clone(&testbed), loud));
     offenders.spawn(deaf(Arc::clone(&testbed), mute));
     offenders.spawn(hog(Arc::clone(&testbed)));
     offenders.spawn(rubbish(Arc::clone(&testbed)));
+
     // The first jobs warm every path up.
     round(&world, 0).await?;
     let before = memory(&world);
     let stuck = world.cluster.fleet.minions[0].process.as_ref().context("it runs")?;
     stuck.freeze();
+
     // It lies in the buffers of the one that stands still, and is over long before that goes on.
     let late = world.dir.path().join("late");
     let touch = Value::String(format!("touch {}", late.display()));
@@ -411,11 +429,13 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
                 rounds.push(took);
             }
         }
+
         let fair = quiet.iter().zip(&busy).all(|(quiet, busy)| is_fair(quiet, busy));
         if number + 1 >= ROUNDS_MIN && fair && testbed.did_their_worst() {
             break;
         }
     }
+
     let after = memory(&world);
     println!(
         "{} returns, {} connections and {} pieces of rubbish meanwhile; \
@@ -424,6 +444,7 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         testbed.connections.load(Relaxed),
         testbed.rubbish.load(Relaxed)
     );
+
     for (what, quiet, busy) in
         [("one neighbour", &quiet[0], &busy[0]), ("all neighbours", &quiet[1], &busy[1])]
     {
@@ -435,6 +456,7 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         );
         ensure!(is_fair(quiet, busy), "jobs to {what} took {beside:?}, and {usual:?} before");
     }
+
     ensure!(testbed.did_their_worst(), "offenders did less than {WORST:?}");
     for (before, after) in before.iter().zip(&after) {
         ensure!(
@@ -442,8 +464,10 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
             "a master grew from {before} to {after} KiB"
         );
     }
+
     let hog = HOG.to_string();
     let rubbish = RUBBISH.to_string();
+
     // Four of them are at the first master. The fifth is where it went when it came, which is not
     // for the test to say.
     for (masters, who, labels) in [
@@ -459,17 +483,20 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
     ] {
         named(&world, masters, who, &labels).await?;
     }
+
     let view = jobs::wait(&mut world.cluster.client(0), offered, SETTLE).await?;
     ensure!(
         view.missing.iter().all(|missing| missing.state == Progress::Expired),
         "{:?}",
         view.missing
     );
+
     world.cluster.fleet.minions[0].process.as_ref().context("it runs")?.thaw();
     let ping = jobs::job(TargetKind::Glob, &stuck, "test.ping", &[]);
     time(&world, 0, &ping, 1).await.context("it goes on")?;
     let view = jobs::look_up(&mut world.cluster.client(0), offered).await?;
     ensure!(!late.exists() && view.returns.is_empty(), "it ran what was over: {:?}", view.returns);
+
     let figures = fleet.figures().await?;
     ensure!(figures.ready == MINIONS && figures.lost == 0, "the fleet noticed: {figures:?}");
     fleet.quit().await?;

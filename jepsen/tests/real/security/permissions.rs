@@ -47,6 +47,7 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
     let jid = root(&["run", "minion-2", "test.echo", SECRET, "--async"])?;
     let jid = jid_in(&jid)?.to_string();
     jobs::wait(&mut world.cluster.client(0), jid.parse()?, PATIENCE).await?;
+
     root(&[
         "run",
         "minion-2",
@@ -56,6 +57,7 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
         "mine_function=test.echo",
         "allow_tgt=minion-2",
     ])?;
+
     root(&["run", "minion-2", "mine.send", "open", "for-all-minions", "mine_function=test.echo"])?;
 
     let operator = ["ci", "--role", "operator", "--function", "test.*", "--target", "minion-1"];
@@ -72,8 +74,10 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
             ensure!(output.status.code().is_some_and(|code| code != 77), "{arguments:?}: {told}");
             ensure!(!told.contains("minion-2") && !told.contains(SECRET), "{arguments:?}: {told}");
         }
+
         let own = saltern(&world, 0, &token, &["minion", "list", "-o", "json"])?;
         ensure!(text(&own).contains("minion-1"), "{}", said(&own));
+
         for arguments in [&["job", "show", &jid][..], &["minion", "show", "minion-2"], &["audit"]] {
             let output = saltern(&world, 0, &token, arguments)?;
             let told = said(&output);
@@ -135,10 +139,12 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
     // An operator signs in, a thief copies the cookie, and the owner signs out.
     let signed_in = ask(&world, "POST /ui/login HTTP/1.1", &format!("token={bearer}")).await?;
     assert_eq!(status(&signed_in), "303", "{signed_in}");
+
     let cookie = format!("Cookie: __Host-saltern={}", between(&signed_in, "__Host-saltern=", ";")?);
     let look = format!("GET /ui/jobs HTTP/1.1\r\n{cookie}");
     let page = ask(&world, &look, "").await?;
     assert_eq!(status(&page), "200");
+
     let form = between(&page, "action=\"/ui/logout\"", "</form>")?;
     let key = between(between(form, "name=\"form_key\"", ">")?, "value=\"", "\"")?;
     let mut events =
@@ -146,10 +152,12 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
     let mut begun = [0; 12];
     events.read_exact(&mut begun).await?;
     assert_eq!(&begun, b"HTTP/1.1 200");
+
     let left =
         ask(&world, &format!("POST /ui/logout HTTP/1.1\r\n{cookie}"), &format!("form_key={key}"))
             .await?;
     assert_eq!(status(&left), "303", "{left}");
+
     rest_of(events).await.context("the stream outlives the session")?;
     let again = ask(&world, &look, "").await?;
     ensure!(
@@ -159,6 +167,7 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
 
     // A job waits for a minion that is away; its token is revoked before that comes back.
     world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
+
     let mark = world.dir.path().join("ran");
     let order = format!("touch {}", mark.display());
     let queued = saltern(
@@ -167,10 +176,12 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
         &bearer,
         &["run", "minion-1", "cmd.run", &order, "--queue", "1h", "--async"],
     )?;
+
     ensure!(queued.status.success(), "{}", said(&queued));
     let jid = jid_in(&text(&queued))?;
     let revoked = world.saltern(&[0], &["token", "revoke", "ci"])?;
     ensure!(revoked.status.success(), "{}", said(&revoked));
+
     world.cluster.fleet.start_minion(0)?;
     world.cluster.wait_for_connected(0, 1).await?;
     jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), PATIENCE).await?;
@@ -196,6 +207,7 @@ async fn a_token_runs_a_function_with_the_arguments_that_it_was_given_only() -> 
         saltern(&world, 0, &bearer, &[&["run", "-t", "120", "minion-1"], words].concat())
     };
     judge("allowed", &run(&["cmd.run", "echo hello", "timeout=100"])?, 0, &["hello"])?;
+
     for words in [
         &["cmd.run", "echo a; id"][..],
         &["cmd.run", "echo a", "shell=/bin/x"],
@@ -208,6 +220,7 @@ async fn a_token_runs_a_function_with_the_arguments_that_it_was_given_only() -> 
             &["with these arguments: it may run cmd.run(echo [a-z]+, timeout=[0-9]*)"],
         )?;
     }
+
     Ok(())
 }
 
@@ -222,6 +235,7 @@ async fn the_deepest_value_and_hidden_letters_come_out_of_every_client_harmlessl
     shell.says(&format!("salt minion-1 test.arg {}", deep(65)), 64, &["nests deeper than 64"])?;
     let jid = shell.start(&format!("minion-1 grains.setval deep {}", deep(64)))?;
     shell.until(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
+
     for format in ["nested", "json", "yaml", "txt", "raw", "newline_values_only"] {
         let shown = shell.run(&format!("salt-run jobs.lookup_jid {jid} --out={format}"))?;
         ensure!(
@@ -229,6 +243,7 @@ async fn the_deepest_value_and_hidden_letters_come_out_of_every_client_harmlessl
             "{format}: {shown:?}"
         );
     }
+
     for read in [
         "job list",
         &format!("job show {jid}"),
@@ -244,6 +259,7 @@ async fn the_deepest_value_and_hidden_letters_come_out_of_every_client_harmlessl
             );
         }
     }
+
     Ok(())
 }
 
@@ -260,6 +276,7 @@ async fn the_audit_log_leaves_as_a_file_and_by_syslog_also_what_was_done_while_t
         token(&world, &[name, "--role", "viewer"])?;
         shell.until(&format!("grep 'token.create.*{name}' {file}"))?;
     }
+
     world.kill_master(0)?;
     shell.run(&format!("mv {file} {file}.1"))?;
     let syslog = tokio::net::UnixDatagram::bind(&socket)?;
@@ -272,6 +289,7 @@ async fn the_audit_log_leaves_as_a_file_and_by_syslog_also_what_was_done_while_t
         let len = tokio::time::timeout(PATIENCE, syslog.recv(&mut bytes)).await??;
         heard += std::str::from_utf8(&bytes[..len])?;
     }
+
     ensure!(heard.starts_with("<85>saltern-audit: {") && heard.contains("first"), "{heard}");
     Ok(())
 }
@@ -284,6 +302,7 @@ async fn a_token_is_proved_without_a_quorum_and_its_proof_opens_no_other_connect
         std::fs::read_to_string(world.cluster.fleet.masters[0].data().join("api.token"))?;
     let made = token(&world, &["eve", "--role", "viewer"])?;
     world.kill_master(1)?;
+
     for token in [bootstrap.trim(), &made] {
         let listed = saltern(&world, 0, token, &["key", "list"])?;
         ensure!(listed.status.success(), "{}", said(&listed));
@@ -297,5 +316,6 @@ async fn a_token_is_proved_without_a_quorum_and_its_proof_opens_no_other_connect
             format!("GET /v1/keys HTTP/1.1\r\nAuthorization: {}", TokenProof::new(token, &binding));
         assert_eq!(status(&ask(&world, &replayed, "").await?), "401");
     }
+
     Ok(())
 }

@@ -28,6 +28,7 @@ async fn steal(world: &mut World) -> anyhow::Result<PathBuf> {
     let loot = world.dir.path().join("loot");
     let copied = Command::new("cp").arg("-r").arg(&data).arg(&loot).output()?;
     ensure!(copied.status.success(), "{}", said(&copied));
+
     world.start_master(STOLEN)?;
     world.cluster.wait_for_voters(3).await?;
     Ok(loot)
@@ -56,6 +57,7 @@ async fn gets_nothing(
     for number in back {
         world.kill_master(*number)?;
     }
+
     let mark = world.dir.path().join("owned");
     let fleet = &mut world.cluster.fleet;
     let address = Address::new(fleet.masters[STOLEN].address.to_string(), fleet.ports().session);
@@ -69,12 +71,14 @@ async fn gets_nothing(
     let all = tokio::time::timeout(SETTLE * 4, came).await;
     all.with_context(|| format!("the minions do not come to the thief: {:?}", thief.visits()))?;
     ensure!(!mark.exists(), "a minion ran a command of the thief");
+
     drop(thief);
     let clock = SystemClock::new();
     let began = clock.monotonic();
     for number in back {
         world.start_master(*number)?;
     }
+
     world.cluster.wait_for_connected(back[0], 2).await?;
     let view =
         jobs::run(&mut world.cluster.client(back[0]), &jobs::for_all("test.ping", &[]), SETTLE)
@@ -95,6 +99,7 @@ async fn a_copied_disk_of_a_removed_master_gets_nothing() -> anyhow::Result<()> 
     let name = world.cluster.fleet.masters[STOLEN].name.clone();
     let removed = world.saltern(&[0], &["cluster", "remove", &name, "--yes"])?;
     ensure!(removed.status.success(), "{}", said(&removed));
+
     world.kill_master(STOLEN)?;
     heard(&world).await?;
 
@@ -109,6 +114,7 @@ async fn a_copied_disk_of_a_removed_master_gets_nothing() -> anyhow::Result<()> 
     let init = ["init", "--data-dir", &elsewhere, "--root-key", &own, "--passphrase-file", &secret];
     let bootstrapped = master_command(&world, STOLEN, &init)?;
     ensure!(bootstrapped.status.success(), "{}", said(&bootstrapped));
+
     let apply = ["recover", "apply", "--confirm", &cluster, "--data-dir", &dir, "--root-key", &own];
     let refused =
         master_command(&world, STOLEN, &[&apply[..], &["--passphrase-file", &secret]].concat())?;
@@ -131,10 +137,12 @@ async fn a_copied_disk_from_before_a_recovery_gets_nothing() -> anyhow::Result<(
     for number in 0..3 {
         world.kill_master(number)?;
     }
+
     let words = ["recover", "apply", "--confirm", &status.cluster.to_string()].map(str::to_owned);
     let words: Vec<String> = words.into_iter().chain(world.cluster.fleet.root_key()).collect();
     let applied = master_command(&world, 0, &words.iter().map(String::as_str).collect::<Vec<_>>())?;
     ensure!(applied.status.success(), "{}", said(&applied));
+
     world.start_master(0)?;
     world.cluster.wait_for_serving(0, SETTLE).await?;
     world.cluster.wait_for_connected(0, 1).await?;
@@ -144,6 +152,7 @@ async fn a_copied_disk_from_before_a_recovery_gets_nothing() -> anyhow::Result<(
         secret(&loot)? != secret(&world.cluster.fleet.masters[0].data())?,
         "the thief has the state secret"
     );
+
     // It is the one in force: join tokens are derived from that.
     world.cluster.join_token(1).await?;
     gets_nothing(&mut world, &loot, &[0], 1).await
@@ -159,6 +168,7 @@ async fn a_copied_disk_from_before_a_restore_gets_nothing() -> anyhow::Result<()
     for number in 0..3 {
         world.kill_master(number)?;
     }
+
     std::fs::remove_dir_all(world.cluster.fleet.masters[0].data())?;
     restore(&world, 0, &archive)?;
     world.start_master(0)?;

@@ -64,6 +64,7 @@ impl Fixture {
     fn new_machines_bring_themselves_up(&mut self) -> anyhow::Result<()> {
         let colour = "{{ grains.get('colour', 'red') }}\n";
         std::fs::create_dir(self.world.dir.path().join("salt"))?;
+
         for (name, text) in [
             ("top.sls", "base: {'*': [shop]}"),
             ("shop.sls", SHOP),
@@ -72,9 +73,11 @@ impl Fixture {
         ] {
             std::fs::write(self.world.dir.path().join("salt").join(name), text)?;
         }
+
         self.push("one")?;
         let token = self.run("saltern enrolment token 'minion-*' --uses 4")?;
         self.run("saltern enrolment autosign '*' id <(echo minion-5) --uses 1")?;
+
         let cluster = &mut self.world.cluster;
         for number in 0..5 {
             cluster.fleet.write_minion(number, &cluster.ca_fingerprint)?;
@@ -84,6 +87,7 @@ impl Fixture {
             } else {
                 ("AUTOSIGN_GRAINS", "os,id")
             };
+
             for (name, value) in [
                 secret,
                 ("STATE_ROOT", &minion.dir.to_string_lossy()),
@@ -91,9 +95,11 @@ impl Fixture {
             ] {
                 minion.environment.insert(format!("SALTERN_MINION_{name}"), value.into());
             }
+
             cluster.fleet.start_minion(number)?;
             cluster.fleet.minions[number].environment.remove("SALTERN_MINION_STARTUP_STATES");
         }
+
         self.shell.until("cat $LAB/minion-{1..5}/reloads")?;
         self.says("saltern drift '*' -t 120", 0, &["Minions: 5 unchanged."])?;
         self.says("saltern enrolment list", 0, &["There is no enrolment token"])?;
@@ -110,9 +116,11 @@ impl Fixture {
             &["drift: file.managed /colour", "1 with changes, 4 unchanged"],
         )?;
         ensure!(!drift.contains("/hidden") && !drift.contains("saltern apply"), "{drift}");
+
         self.stop(5)?;
         let disks = "cksum minion-*/{shop.conf,hidden,colour,reloads,data/states.applied}";
         let before = self.run(disks)?;
+
         let entries = [
             "intended: file.managed /shop.conf (shop.sls:2)\n  on minion-2, minion-3, \
                  minion-4\n    @@ -1 +1 @@\n    -one\n    +two\n",
@@ -121,6 +129,7 @@ impl Fixture {
             "triggered: cmd.run",
             "no answer: minion-5",
         ];
+
         let plan = self.plan("'*' -t 1", 3, &entries)?;
         ensure!(self.run(disks)? == before, "looking has changed something");
         Ok(plan)
@@ -140,9 +149,11 @@ impl Fixture {
             ("run", format!("jobs/{jid}/minion-1"), "shop.sls:6"),
             ("drift", "drift".into(), "overwrites drift"),
         ];
+
         for (name, path, says) in pages {
             browser.open(&format!("{base}/ui/{path}"))?;
             [says, "-<i>mine"].iter().try_for_each(|text| browser.wait_for(text))?;
+
             for (is_dark, width) in [(false, 1280), (true, 390)] {
                 browser.look(is_dark, width)?;
                 browser.wait(
@@ -155,6 +166,7 @@ impl Fixture {
                 }
             }
         }
+
         let complaints = browser.complaints();
         ensure!(complaints.is_empty(), "{complaints:?}");
         Ok(())
@@ -168,6 +180,7 @@ impl Fixture {
         self.run("salt '*' test.ping && salt minion-3 grains.setval colour blue")?;
         self.run("echo mine | tee minion-2/shop.conf minion-2/colour > minion-3/hidden")?;
         self.stop(4)?;
+
         let entries = [
             &format!("refused: file.managed /shop.conf (shop.sls:2)\n  on minion-2\n    {MOVED}"),
             &format!("refused: file.managed /colour (shop.sls:6)\n  on minion-2\n    {MOVED}"),
@@ -176,6 +189,7 @@ impl Fixture {
             "no state ran: minion-5\n    Refused: the plan has no states for this minion",
             "no answer: minion-4",
         ];
+
         self.says(&format!("saltern apply {plan} --queue 1h -t 1"), 1, &entries)?;
         self.world.cluster.fleet.start_minion(3)?;
         self.shell.until("grep two $LAB/minion-4/reloads")?;
@@ -198,6 +212,7 @@ impl Fixture {
 
         let plan = self.plan("minion-1", 0, &[])?;
         self.run("salt minion-1 grains.setval extra true")?;
+
         self.says(
             &format!("saltern apply {plan}"),
             1,
@@ -250,6 +265,7 @@ impl Fixture {
             &["Minions: 1 with changes."],
         )?;
         ensure!(!seen.contains("minion-2"), "{seen}");
+
         self.says(&format!("{limited} apply {plain}"), 77, &["may not reach"])?;
         self.says(&format!("{limited} apply {with_code}"), 77, &["may not run cmd.run"])?;
         self.says(&format!("{limited} deploy minion-4"), 77, &["may not run state.deploy"])?;
@@ -289,6 +305,7 @@ impl Fixture {
         ] {
             self.says(&format!("saltern {line}"), code, &[says])?;
         }
+
         for (setting, says) in
             [("ENROLMENT_TOKEN", "it is sle_ and 64"), ("STARTUP_STATES", "sls with sls_list")]
         {
@@ -300,6 +317,7 @@ impl Fixture {
                 &[says],
             )?;
         }
+
         Ok(())
     }
 

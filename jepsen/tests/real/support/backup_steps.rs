@@ -104,14 +104,17 @@ async fn write(
             .0;
         all.settings.push(Placed { after, upto, what: value });
         after = upto;
+
         if with_jobs && value.is_multiple_of(4) {
             let submitted = client.post::<_, Submitted>("/v1/jobs", &ping).await?;
             let upto = submitted.revision.0;
             all.jobs.push(Placed { after, upto, what: submitted.value.jid });
             after = upto;
         }
+
         written.fetch_add(1, Ordering::Relaxed);
     }
+
     Ok(all)
 }
 
@@ -128,10 +131,12 @@ pub fn save(world: &World, masters: &[usize], file: &Path) -> anyhow::Result<u64
     let file = file.display().to_string();
     let saved = world.saltern(masters, &["snapshot", "save", &file, "-o", "json"])?;
     ensure!(saved.status.success(), "{}", said(&saved));
+
     let verified = world.saltern(masters, &["snapshot", "verify", &file])?;
     ensure!(verified.status.success(), "{}", said(&verified));
     let inspected = world.saltern(masters, &["snapshot", "inspect", &file, "-o", "json"])?;
     ensure!(inspected.stdout == saved.stdout, "{} {}", said(&saved), said(&inspected));
+
     let facts: Value = serde_json::from_slice(&saved.stdout)?;
     facts["revision"].as_u64().with_context(|| format!("{facts}"))
 }
@@ -157,6 +162,7 @@ pub fn try_restore(
     if let Some(other) = root_key {
         held[1] = other.display().to_string();
     }
+
     let mut command = Command::new(&fleet.binaries().master);
     command.arg("restore").arg(archive).args(held).arg("-c").arg(fleet.masters[master].config());
     Ok(command.envs(fault.map(|spec| (FAULTS, spec))).output()?)
@@ -175,6 +181,7 @@ pub fn restore(world: &World, master: usize, archive: &Path) -> anyhow::Result<S
 pub async fn minions_obey_only(world: &mut World, minions: usize) -> anyhow::Result<()> {
     swap(world, "former", "now")?;
     world.cluster.wait_for_voters(3).await?;
+
     let refused = "this minion to cluster";
     for number in 0..minions {
         let log = world.cluster.fleet.minions[number].dir.join("log");
@@ -188,14 +195,17 @@ pub async fn minions_obey_only(world: &mut World, minions: usize) -> anyhow::Res
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
+
         tokio::time::timeout(SETTLE, told)
             .await
             .with_context(|| format!("minion {number} refuses no master"))??;
     }
+
     let list = world.cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
     let connected =
         list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();
     ensure!(connected == 0, "{list:?} with masters of the former cluster");
+
     swap(world, "now", "former")?;
     world.cluster.wait_for_voters(3).await?;
     world.cluster.wait_for_connected(0, minions).await?;

@@ -30,6 +30,7 @@ pub fn run_inside(flag: &str, name: &str) -> anyhow::Result<()> {
         "{name} under unshare {flag}: {}; what it said stands above",
         output.status
     );
+
     // A name that no test has would pass as well.
     ensure!(said.contains("1 passed"), "this program has no test {name}");
     Ok(())

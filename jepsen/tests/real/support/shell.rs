@@ -24,6 +24,7 @@ impl Shell {
         for name in ["saltern", "salt", "salt-key", "salt-run", "salt-call", "salt-cp"] {
             std::os::unix::fs::symlink(&fleet.binaries().cli, lab.join("bin").join(name))?;
         }
+
         std::os::unix::fs::symlink(&fleet.binaries().minion, lab.join("bin/saltern-minion"))?;
         Ok(Self { lab, servers: fleet.server_list() })
     }
@@ -33,6 +34,7 @@ impl Shell {
         let path =
             format!("{}/bin:{}", self.lab.display(), std::env::var("PATH").unwrap_or_default());
         let mut command = Command::new("bash");
+
         // Salt's five seconds are too few for a busy machine; a line that is about them says
         // `command salt`.
         command.args(["-c", &format!("salt() {{ command salt -t 120 \"$@\"; }}\n{line}"), "bash"]);

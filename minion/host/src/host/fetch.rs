@@ -129,6 +129,7 @@ impl Host {
                     .map_err(cannot("download", without_password(url)));
             }
         };
+
         Ok(Fetched { path, is_local: matches!(source, Source::Local(_)), _download: None })
     }
 
@@ -141,6 +142,7 @@ impl Host {
             .args((!verify_ssl).then_some("--insecure"))
             .args(["--output", &file.path().to_string_lossy()])
             .stdin(format!("url = \"{quoted}\"\n"));
+
         // Not as the state's `runas`: the file is the minion's.
         self.wait(process::run(&self.context, &curl))?.checked()?;
         Ok(Fetched {

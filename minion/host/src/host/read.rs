@@ -172,6 +172,7 @@ impl Host {
                 found.push((path, metadata));
             }
         }
+
         found.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(found)
     }
@@ -184,6 +185,7 @@ impl Host {
                 paths.iter_mut().for_each(|path| path.push(part));
                 continue;
             }
+
             let glob = Glob::new(part);
             let fits = |name: &str| {
                 glob.matches(name) && (part.starts_with('.') || !name.starts_with('.'))
@@ -203,6 +205,7 @@ impl Host {
                 Err(_) => {}
             }
         }
+
         Ok(existing)
     }
 

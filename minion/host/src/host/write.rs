@@ -88,6 +88,7 @@ impl Permissions {
         else {
             return Ok(());
         };
+
         // fchmod(2) refuses a descriptor that only names its file.
         file.set_permissions(mode.clone())
             .or_else(|_| fs::set_permissions(format!("/proc/self/fd/{}", file.as_raw_fd()), mode))
@@ -162,6 +163,7 @@ impl HostMut {
         if old.as_ref().is_some_and(|old| !old.is_file()) {
             return Err(cannot("write", path)("it is no regular file"));
         }
+
         let permissions = permissions
             .over(old.as_ref().map_or(Permissions::mode(0o666 & !self.umask()), Permissions::of));
         self.at("write", path, |place| {
@@ -170,8 +172,10 @@ impl HostMut {
             {
                 return overwrite(place, content, Permissions::default());
             }
+
             let successor = successor(place)?;
             let mut file = successor.place.open(OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
+
             // Tells it from what a killed run left. Some file systems have no locks.
             let _ = file.try_lock();
             io::copy(content, &mut file)?;
@@ -179,8 +183,10 @@ impl HostMut {
             if old.is_some() {
                 copy_attributes(place, &file);
             }
+
             permissions.apply(&file)?;
             file.sync_all()?;
+
             match successor.persist(place) {
                 Err(refused) if refused.kind() == ErrorKind::ResourceBusy => {
                     file.rewind()?;

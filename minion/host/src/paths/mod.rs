@@ -158,12 +158,14 @@ impl<'a> Resolver<'a> {
             if !visited.insert(directory.clone()) {
                 continue;
             }
+
             let names =
                 present(self.locate(&directory, LastLink::Follow).and_then(|place| place.list()))?;
             for name in names.unwrap_or_default() {
                 pending.push(self.follow(&directory.join(name))?);
             }
         }
+
         Ok(())
     }
 
@@ -197,6 +199,7 @@ impl<'a> Resolver<'a> {
         if path.components().any(|component| component == Component::ParentDir) {
             return None;
         }
+
         let mut real = self.root.to_owned();
         real.extend(names(path));
 

@@ -157,6 +157,7 @@ impl<'a> Place<'a> {
                 levels.pop();
                 continue;
             };
+
             if super::present(child.metadata())?.is_some_and(|found| found.is_dir()) {
                 let grandchildren = child.children()?;
                 levels.push((child, grandchildren));
@@ -164,6 +165,7 @@ impl<'a> Place<'a> {
                 super::present(child.remove_file())?;
             }
         }
+
         Ok(())
     }
 
@@ -217,6 +219,7 @@ impl<'a> Place<'a> {
         if named.nlink() == 1 && (named.dev(), named.ino()) == (opened.dev(), opened.ino()) {
             return Ok(());
         }
+
         Err(UnsafePathError::error(format!(
             "{:?} is a hard link to a file of {}, in a directory that another user can write. \
              Remove the link, or set the sysctl fs.protected_hardlinks to 1",

@@ -124,6 +124,7 @@ impl<'a> Walk<'a> {
             OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
             Mode::empty(),
         )?;
+
         Ok(Self {
             resolver,
             root: Step::new(OsStr::new("/"), root.into())?,
@@ -185,6 +186,7 @@ impl<'a> Walk<'a> {
             }
             Some(step) => self.steps.push(step),
         }
+
         Ok(())
     }
 
@@ -221,6 +223,7 @@ impl<'a> Walk<'a> {
 
         let was_inside = self.is_inside_user_link;
         self.is_inside_user_link |= user_link.is_some();
+
         if !is_last && self.is_in_proc() {
             // A link such as /proc/1/root leads into another mount namespace, where only the kernel
             // can follow it.
@@ -234,6 +237,7 @@ impl<'a> Walk<'a> {
         } else {
             self.descend(&target, LastLink::Follow)?;
         }
+
         self.is_inside_user_link = was_inside;
 
         user_link.map_or(Ok(()), |link| self.arrive_by(link))
@@ -268,6 +272,7 @@ impl<'a> Walk<'a> {
         if self.is_on(SYSFS_MAGIC) || (self.steps.len() == 1 && self.is_on(PROC_SUPER_MAGIC)) {
             return None;
         }
+
         Some(UserLink {
             path: self.path().join(&link.name),
             target: target.into(),
@@ -297,6 +302,7 @@ impl<'a> Walk<'a> {
         if let Some(step) = self.steps.last_mut() {
             step.reached_by = Some(link);
         }
+
         Ok(())
     }
 
@@ -306,6 +312,7 @@ impl<'a> Walk<'a> {
         if self.exposed.is_some() {
             return;
         }
+
         let metadata = &self.current().metadata;
         let owner = self.untrusted_owner(metadata);
         let is_shared =

@@ -54,6 +54,7 @@ impl Login {
     pub(super) async fn read(program: &Program) -> Result<Self, FunctionError> {
         let runas = &program.runas;
         let group = &program.group;
+
         let own = rustix::process::geteuid();
         let uid = own.as_raw().to_string();
         let user = match (User::find(runas.as_ref().unwrap_or(&uid)).await, &runas) {
@@ -71,6 +72,7 @@ impl Login {
                 shell: "/bin/sh".into(),
             },
         };
+
         let mut switch = Vec::new();
         if group.is_some() || user.uid != uid || (runas.is_some() && own.is_root()) {
             switch.extend(["runuser".into(), format!("--user={}", user.name)]);
@@ -84,6 +86,7 @@ impl Login {
             }
             switch.push("--".into());
         }
+
         let home = if Path::new(&user.home).is_dir() { &user.home } else { "/" };
         let dir = Path::new(home).join(program.cwd.as_deref().unwrap_or_default());
         let mask = program.umask.as_deref().unwrap_or("022");
@@ -91,6 +94,7 @@ impl Login {
         let umask = umask.ok_or_else(|| {
             ArgumentError(format!("umask has to be octal, such as 027, not {mask:?}"))
         })?;
+
         let asked = program.env.clone();
         if let Some((name, _)) = asked.iter().find(|(name, _)| !is_variable(name)) {
             return Err(ArgumentError(format!(
@@ -98,6 +102,7 @@ impl Login {
             ))
             .into());
         }
+
         let uid = user.uid.parse().ok().filter(|_| !switch.is_empty());
         let mut variables = if program.clean_env { Vec::new() } else { user.environment() };
         variables.extend(LOCALE.split(' ').map(|name| (name.into(), "C".into())).chain(asked));
@@ -110,6 +115,7 @@ impl Login {
         let export = |name: String| format!("export \"${name}\"; unset {name}; ");
         let exports: String = (0..self.variables.len()).map(carrier).map(export).collect();
         let enter = if checked.directory.is_some() { "" } else { "cd \"$1\" || exit; " };
+
         let script =
             format!("{enter}shift; unset OLDPWD; umask {:03o}; {exports}exec \"$@\"", self.umask);
         let words =
@@ -127,6 +133,7 @@ impl Login {
                 .current_dir(format!("/proc/self/fd/{}", directory.as_raw_fd()))
                 .env("PWD", &self.dir);
         }
+
         command.envs(
             (0..)
                 .map(carrier)
@@ -166,12 +173,14 @@ impl User {
         let passed = std::env::var(PASS_VARIABLE).unwrap_or_default();
         let passed = list_items(&passed).filter(|name| is_variable(name));
         variables.extend(passed.filter_map(|name| Some((name.into(), std::env::var(name).ok()?))));
+
         let own = [
             ("HOME", self.home),
             ("SHELL", self.shell),
             ("USER", self.name.clone()),
             ("LOGNAME", self.name),
         ];
+
         variables.extend(own.map(|(name, value)| (name.into(), value)));
         variables
     }

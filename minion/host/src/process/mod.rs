@@ -33,6 +33,7 @@ pub async fn run(context: &Context, program: &Program) -> Result<Ran, FunctionEr
     let login = Login::read(program).await?;
     let mark = mark(context);
     let checked = CheckedPaths::of(program, &login)?;
+
     let mut command = command(program, &login, &checked, &mark);
     let (reader, stdout) = open_pipe(&login)?;
     let mut readers = vec![reader];
@@ -45,6 +46,7 @@ pub async fn run(context: &Context, program: &Program) -> Result<Ran, FunctionEr
         readers.push(reader);
         stderr
     };
+
     command.stdout(stdout).stderr(stderr);
     Ok(checked.restore_names(execute(program, &mark, command, readers).await?))
 }
@@ -98,11 +100,13 @@ async fn execute(
     readers: Vec<pipe::Receiver>,
 ) -> Result<Ran, FunctionError> {
     let mut child = command.spawn().map_err(|error| program.failed_to_start(&error))?;
+
     // The writing ends of the pipes live in the command: while one is open here, no reader sees the
     // end.
     drop(command);
     let pid = child.id().unwrap_or(0);
     let mut group = Group(i32::try_from(pid).ok().and_then(Pid::from_raw));
+
     let mut outputs: Vec<Output> =
         readers.iter().map(|_| Output::new(program.output_bytes_max)).collect();
     let stdin = child.stdin.take();
@@ -114,12 +118,14 @@ async fn execute(
                 .zip(outputs.iter_mut())
                 .map(|(reader, output)| drain(reader, output)),
         );
+
         let work = async {
             let (status, _, ()) =
                 tokio::join!(child.wait(), reading, write(stdin, program.stdin.as_deref()));
             status
         };
         tokio::pin!(work);
+
         match program.timeout {
             None => work.await,
             Some(limit) => match tokio::time::timeout(limit, &mut work).await {
@@ -129,6 +135,7 @@ async fn execute(
                     group.signal(Signal::TERM);
                     let obeyed = tokio::time::timeout(GRACE, &mut work).await;
                     group.signal(Signal::KILL);
+
                     match obeyed {
                         Ok(status) => status,
                         // A process that left the group may hold a pipe: what it writes is not
@@ -142,6 +149,7 @@ async fn execute(
             },
         }
     };
+
     let status = status
         .map_err(|error| FunctionError::Failed(format!("waiting for pid {pid} failed: {error}")))?;
     group.0 = None;
@@ -154,6 +162,7 @@ async fn execute(
         last.extend([if last.is_empty() { "" } else { "\n" }, note]);
         retcode = 1;
     }
+
     let mut outputs = outputs.into_iter();
     let stdout = outputs.next().unwrap_or_default();
     let stderr = outputs.next().unwrap_or_default();

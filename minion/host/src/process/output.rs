@@ -24,6 +24,7 @@ impl Output {
         let room = self.half.saturating_sub(self.head.len()).min(bytes.len());
         let (first, rest) = bytes.split_at(room);
         self.head.extend_from_slice(first);
+
         // Of a large piece only the last half can stay.
         let skip = rest.len().saturating_sub(self.half);
         self.cut += skip as u64;
@@ -57,6 +58,7 @@ impl Output {
                 String::from_utf8_lossy(&tail[start..])
             )
         };
+
         text.truncate(text.trim_end_matches(['\n', '\r']).len());
         text
     }

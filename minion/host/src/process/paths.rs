@@ -68,6 +68,7 @@ impl CheckedPaths {
     pub(super) fn of(program: &Program, login: &Login) -> Result<Self, FunctionError> {
         let mut checked = Self { words: program.words.clone(), directory: None, pins: Vec::new() };
         let other_user = login.uid.filter(|uid| *uid != rustix::process::geteuid().as_raw());
+
         let refused = |path: &Path, error: io::Error| {
             FunctionError::Failed(format!(
                 "Cannot run {} with {}: {error}",
@@ -98,6 +99,7 @@ impl CheckedPaths {
                 FunctionError::Failed(format!("Cannot run {}: {error}", program.name()))
             })?;
         }
+
         Ok(checked)
     }
 
@@ -127,6 +129,7 @@ impl CheckedPaths {
         if !examined.can_be_redirected {
             return Ok(());
         }
+
         let place = examined.place.ok_or_else(not_found)?;
         let file = match (used.access, present(place.handle())?) {
             (Access::Entry, _) => None,

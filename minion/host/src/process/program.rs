@@ -147,7 +147,9 @@ impl Ran {
         if self.retcode == 0 {
             return Ok(self.stdout);
         }
+
         let said = if self.stderr.is_empty() { &self.stdout } else { &self.stderr };
+
         // Whole lines only: a piece of a secret would not be masked.
         let said = match said.char_indices().nth_back(QUOTED_CHARS_MAX) {
             Some((at, _)) => said[at..]
@@ -155,11 +157,13 @@ impl Ran {
                 .map_or("(its last line is too long to quote)", |(_, rest)| rest),
             None => said,
         };
+
         if self.retcode < 0 {
             let message =
                 format!("{} was killed by signal {}. {said}", self.program, -self.retcode);
             return Err(FunctionError::Failed(message.trim_end().into()));
         }
+
         let remedy = if self.retcode == 127 { ": install it" } else { "" };
         Err(FunctionError::Failed(format!(
             "{} failed with exit code {}: {said}{remedy}",
@@ -190,6 +194,7 @@ mod tests {
             };
             ran.checked().expect_err("it failed").to_string()
         };
+
         let long = "x".repeat(QUOTED_CHARS_MAX - 4);
         assert!(quoted(format!("a secret\n{long}")).ends_with(&format!("exit code 1: {long}")));
         assert!(quoted(format!("a secret{long}")).ends_with("too long to quote)"));

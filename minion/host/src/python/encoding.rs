@@ -85,6 +85,7 @@ impl Encoding {
                 bytes.extend(substitute.bytes());
             }
         }
+
         Ok(bytes)
     }
 
@@ -114,6 +115,7 @@ impl Encoding {
                 (_, _, true) => return None,
             },
         }
+
         Some(())
     }
 }

@@ -51,6 +51,7 @@ impl Regex {
             };
             bits |= flag.as_u64().or(named).ok_or_else(unknown)?;
         }
+
         let inline: String =
             FLAGS.iter().filter(|flag| bits & flag.2 != 0).map(|flag| flag.3).collect();
         let built = RegexBuilder::new(&translate(&(inline + pattern)))
@@ -98,18 +99,21 @@ impl Regex {
             let Some(groups) = self.search(text, from)? else { break };
             let Some(found) = groups.get(0) else { break };
             replaced += &text[copied..found.start()];
+
             replaced += &self.expand(replacement, &groups).ok_or_else(|| {
                 ArgumentError(format!(
                     "{replacement:?} has an unknown escape or group: double the backslash, \
                      or set backslash_literal"
                 ))
             })?;
+
             (copied, from) = (found.end(), found.end());
             if found.range().is_empty() {
                 let Some(next) = text[from..].chars().next() else { break };
                 from += next.len_utf8();
             }
         }
+
         Ok(replaced + &text[copied..])
     }
 
@@ -135,6 +139,7 @@ impl Regex {
                 .or_else(|| self.0.capture_names().position(|it| it == Some(name)))?;
             (number < groups.len()).then(|| groups.get(number).map_or("", |found| found.as_str()))
         };
+
         let mut expanded = String::new();
         let mut rest = replacement;
         while let Some((plain, escape)) = rest.split_once('\\') {
@@ -157,9 +162,11 @@ impl Regex {
                 }
                 _ => ("\\".into(), 0),
             };
+
             expanded += &text;
             rest = &escape[len..];
         }
+
         Some(expanded + rest)
     }
 }
@@ -171,6 +178,7 @@ fn translate(pattern: &str) -> String {
         .skip(1)
         .any(|rest| rest.chars().take_while(char::is_ascii_lowercase).any(|flag| flag == 'm'));
     let literal = |sign: char| format!("\\x{:02x}", u32::from(sign));
+
     let mut translated = String::new();
     let mut in_class = false;
     let mut letters = pattern.chars().peekable();
@@ -203,5 +211,6 @@ fn translate(pattern: &str) -> String {
             }
         }
     }
+
     translated
 }

@@ -56,6 +56,7 @@ impl Checksum {
         let hash = |line: &str| {
             line.split(|letter: char| !letter.is_ascii_alphanumeric()).find_map(Self::parse)
         };
+
         let mentions = |line: &str, name: &str| {
             let mut words = line.split([' ', '\t', '*', '(', ')']);
             words.any(|word| {
@@ -63,6 +64,7 @@ impl Checksum {
                     .is_some_and(|before| before.is_empty() || before.ends_with('/'))
             })
         };
+
         let mut names = names.iter().filter(|name| !name.is_empty());
         let named =
             names.find_map(|name| list.lines().filter(|line| mentions(line, name)).find_map(hash));

@@ -31,6 +31,7 @@ impl Origin {
         let Some(Value::Array(sources)) = args.get("source") else {
             return Self::new(args.required_text("source")?, args.clone());
         };
+
         let mut tried = Vec::new();
         for source in sources {
             let origin = match source.as_object().and_then(|pair| pair.iter().next()) {
@@ -40,11 +41,13 @@ impl Origin {
                 }
                 None => Self::new(python::text(source), args.clone())?,
             };
+
             if origin.exists(host)? {
                 return Ok(origin);
             }
             tried.push(without_password(&origin.url));
         }
+
         Err(FunctionError::Failed(format!(
             "none of the specified sources were found: {}",
             tried.join(", ")
@@ -86,6 +89,7 @@ impl Origin {
         if self.checksum.get().is_some() || self.args.flag("skip_verify", false)? {
             return Ok(self.checksum.get());
         }
+
         let Some(given) = self.args.filled_text("source_hash")? else {
             if self.is_remote() && !self.args.flag("use_etag", false)? {
                 let url = without_password(&self.url);
@@ -96,6 +100,7 @@ impl Origin {
             }
             return Ok(None);
         };
+
         let checksum = if given.contains('/') {
             let list = self.get(host, &given)?;
             self.check_signature(host, &list, "source_hash_sig")?;
@@ -106,12 +111,14 @@ impl Origin {
         } else {
             Checksum::parse(&given)
         };
+
         let checksum = checksum.ok_or_else(|| {
             ArgumentError(format!(
                 "source_hash {} gives no hash: write sha256=DIGITS, or the URL of a list of hashes",
                 without_password(&given)
             ))
         })?;
+
         Ok(Some(self.checksum.get_or_init(|| checksum)))
     }
 
@@ -181,6 +188,7 @@ impl Origin {
             .args
             .text("keyring")?
             .map(|file| ["--no-default-keyring".into(), format!("--keyring={file}")]);
+
         let gpg = Program::new("gpg")
             .args([
                 "--batch",
@@ -201,6 +209,7 @@ impl Origin {
             .chain([signed])
             .fold(gpg, |gpg, file| gpg.path_arg("", file.path(), Access::Open));
         let ran = host.query(&gpg)?;
+
         // VALIDSIG names the key and its primary key, but stands behind expired and revoked ones
         // too.
         let good = ran
@@ -222,6 +231,7 @@ impl Origin {
         } else {
             (any.is_empty() || any.iter().any(has_signed)) && all.iter().all(has_signed)
         };
+
         if !holds {
             let url = without_password(&self.url);
             return Err(FunctionError::Failed(format!(
@@ -229,6 +239,7 @@ impl Origin {
                 ran.stderr
             )));
         }
+
         Ok(())
     }
 }

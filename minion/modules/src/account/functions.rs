@@ -89,6 +89,7 @@ fn usermod(host: &HostMut, args: &Args) -> Outcomes {
         ("shell", "--shell"),
         ("new_name", "--login"),
     ];
+
     let groups = format!("--groups={}", names(args, "groups")?.join(","));
     let usermod = host
         .tool("usermod")
@@ -110,6 +111,7 @@ fn membership(host: &HostMut, args: &Args, wanted: bool) -> Outcomes {
     if group.members.contains(&user) == wanted {
         return Ok(json!(true).into());
     }
+
     run(
         host,
         &host

@@ -38,6 +38,7 @@ fn present(host: &Host, args: &Args) -> Looked {
         };
         let mut creation = update(host, &new, args)?;
         creation.programs.insert(0, groupadd(host, args)?);
+
         return Found::differs(
             StateResult::new(format!("Group {name} set to be added"), json!({"name": name})),
             move |host| {
@@ -49,10 +50,12 @@ fn present(host: &Host, args: &Args) -> Looked {
             },
         );
     };
+
     let update = update(host, &group, args)?;
     if update.changes.is_empty() {
         return Found::as_wanted(format!("Group {name} is present and up to date"));
     }
+
     Found::differs(
         StateResult::new(attributes("group", &update.changes), update.changes.clone()),
         move |host| {
@@ -67,6 +70,7 @@ fn absent(host: &Host, args: &Args) -> Looked {
     if Group::find(host, &name, args.flag("local", false)?)?.is_none() {
         return Found::as_wanted("Group not present");
     }
+
     let changes = json!({&name: ""});
     Found::differs(
         StateResult::new(format!("Group {name} is set for removal"), changes.clone()),
@@ -97,6 +101,7 @@ fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, FunctionErr
     args.at_most_one(&["members", "addusers"])?;
     args.at_most_one(&["members", "delusers"])?;
     let members = names(args, "members")?;
+
     let added = names(args, "addusers")?;
     let deleted = names(args, "delusers")?;
     if let Some(user) = added.iter().find(|user| deleted.contains(user)) {
@@ -105,10 +110,12 @@ fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, FunctionErr
         ))
         .into());
     }
+
     let mut update = Update::default();
     if let Some(gid) = number(args, "gid")?.filter(|gid| *gid != group.gid) {
         update.add("gid", gid, host.tool("groupmod").args(gid_options(args)?).arg(&group.name));
     }
+
     let is_exact = args.get("members").is_some() && added.is_empty() && deleted.is_empty();
     if is_exact && BTreeSet::from_iter(&members) != BTreeSet::from_iter(&group.members) {
         update.add(
@@ -117,6 +124,7 @@ fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, FunctionErr
             host.tool("gpasswd --members").args([&members.join(","), &group.name]),
         );
     }
+
     for (attribute, mut users, adds) in [("addusers", added, true), ("delusers", deleted, false)] {
         users.retain(|user| group.members.contains(user) != adds);
         for user in &users {
@@ -124,5 +132,6 @@ fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, FunctionErr
             update.add(attribute, users.clone(), gpasswd.args([user, &group.name]));
         }
     }
+
     Ok(update)
 }

@@ -96,6 +96,7 @@ impl Row for User {
         let [name, _, uid, gid, gecos, home, shell] = row.split(':').collect::<Vec<_>>()[..] else {
             return None;
         };
+
         let uid = uid.parse().ok()?;
         let gid = gid.parse().ok()?;
         let mut parts = gecos.splitn(GECOS.len(), ',');

@@ -35,6 +35,7 @@ impl Password {
             // As in Salt: `expire: 0` does not close the account.
             *age = args.integer(name)?.filter(|days| (name, *days) != ("expire", 0));
         }
+
         let is_empty = args.flag("empty_password", false)?;
         Ok(Self {
             secret: if is_empty { Some(String::new()) } else { args.filled_line("password")? },
@@ -55,9 +56,11 @@ impl Password {
         if *self == Self::default() {
             return Ok(());
         }
+
         let shadow = host.read_text("/etc/shadow")?.unwrap_or_default();
         let row =
             shadow.lines().find_map(|row| row.strip_prefix(user)?.strip_prefix(':')).unwrap_or("!");
+
         let mut columns = row.split(':');
         let stored = columns.next().unwrap_or_default();
         let bare = stored.trim_start_matches('!');
@@ -67,6 +70,7 @@ impl Password {
             Some(hash) => hash.clone(),
             None => stored.into(),
         };
+
         let is_new =
             wanted != stored && (self.locked.is_none() || wanted.trim_start_matches('!') != bare);
         if is_new && wanted.is_empty() {
@@ -78,6 +82,7 @@ impl Password {
                 host.tool("chpasswd --encrypted").stdin(format!("{user}:{wanted}\n")),
             );
         }
+
         let then = if is_new { &wanted } else { stored };
         match self.locked {
             Some(true) if !then.starts_with('!') => {
@@ -89,6 +94,7 @@ impl Password {
             }
             Some(_) | None => {}
         }
+
         for ((name, option), age) in AGES.into_iter().zip(self.ages) {
             let found = columns.next().and_then(|days| days.parse().ok()).unwrap_or(-1);
             // A new password moves the date.
@@ -100,6 +106,7 @@ impl Password {
                 );
             }
         }
+
         Ok(())
     }
 }

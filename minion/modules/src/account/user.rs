@@ -52,6 +52,7 @@ fn present(host: &Host, args: &Args) -> Looked {
     let Some(user) = User::find(host, &name, args.flag("local", false)?)? else {
         Password::read(&args)?;
         useradd(host, &args)?;
+
         return Found::differs(
             StateResult::new(format!("User {name} set to be added"), json!({"name": name})),
             move |host| {
@@ -59,10 +60,12 @@ fn present(host: &Host, args: &Args) -> Looked {
             },
         );
     };
+
     let update = compare(host, &user, &args)?;
     if update.changes.is_empty() {
         return Found::as_wanted(format!("User {name} is present and up to date"));
     }
+
     Found::differs(
         StateResult::new(attributes("user", &update.changes), update.changes.clone()),
         move |host| {
@@ -78,10 +81,12 @@ fn absent(host: &Host, args: &Args) -> Looked {
     let Some(user) = User::find(host, &name, args.flag("local", false)?)? else {
         return Found::as_wanted(format!("User {name} is not present"));
     };
+
     let userdel = host
         .tool("userdel")
         .args(args.switches(&[("purge", "--remove"), ("force", "--force")])?)
         .arg(&name);
+
     let mut changes = json!({&name: "removed"});
     let group = host.group_name(user.gid);
     Found::differs(
@@ -112,6 +117,7 @@ fn useradd(host: &Host, args: &Args) -> Result<Program, FunctionError> {
         (Some(group), _) => Some(format!("--gid={group}")),
         (None, own) => own.map(|own| if own { "--user-group" } else { "--no-user-group" }.into()),
     };
+
     Ok(host
         .tool("useradd")
         .args(uid_options(args)?)
@@ -162,6 +168,7 @@ fn require_groups(host: &Host, args: &Args) -> Result<(), FunctionError> {
     if missing.is_empty() {
         return Ok(());
     }
+
     Err(FunctionError::Failed(format!(
         "The following group(s) are not present: {}",
         missing.join(",")
@@ -175,6 +182,7 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
         permit("uid", user.uid, &uid.to_string(), args)?;
         update.add("uid", uid, usermod(uid_options(args)?));
     }
+
     let primary = primary_group(host, args)?;
     let gid = primary.as_ref().map_or(Some(user.gid), |group| host.gid(group));
     if let Some(group) = primary.filter(|_| gid != Some(user.gid)) {
@@ -185,6 +193,7 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
             usermod(vec![format!("--gid={group}")]),
         );
     }
+
     if let Some(groups) = other_groups(host, user, gid, args)? {
         update.add(
             "groups",
@@ -192,6 +201,7 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
             usermod(vec![format!("--groups={}", groups.join(","))]),
         );
     }
+
     let home = args.filled_line("home")?.unwrap_or_else(|| user.home.clone());
     if home != user.home {
         let moves = args.flag("persist_home", false)?.then(|| "--move-home".into());
@@ -204,6 +214,7 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
     if let Some(shell) = args.filled_line("shell")?.filter(|shell| *shell != user.shell) {
         update.add("shell", shell.as_str(), usermod(vec![format!("--shell={shell}")]));
     }
+
     let gecos = gecos(user.gecos.clone(), args)?;
     let changed = (0..GECOS.len()).filter(|at| gecos[*at] != user.gecos[*at]);
     update.changes.extend(changed.map(|at| (GECOS[at].into(), json!(gecos[at]))));
@@ -225,9 +236,11 @@ fn other_groups(
     for group in names(args, "optional_groups")? {
         wanted.extend(Group::find(host, &group, false)?.map(|_| group));
     }
+
     let is_exact = args.flag("remove_groups", true)?
         && (args.get("groups").is_some_and(Value::is_array) || !wanted.is_empty());
     wanted.extend(current.iter().filter(|group| !is_exact || **group == user.name).cloned());
+
     // A user that gets another primary group does not lose the files of the old one.
     let former = Group::local(host)?.into_iter().find(|group| group.gid == user.gid);
     wanted
@@ -257,6 +270,7 @@ fn apply(host: &HostMut, name: &str, update: &Update, args: &Args) -> Result<(),
             Permissions { uid: Some(user.uid), gid: Some(user.gid), mode: Some(0o755) },
         )?;
     }
+
     match compare(host, &user, args)?.changes {
         left if left.is_empty() => Ok(()),
         left => Err(FunctionError::Failed(format!(

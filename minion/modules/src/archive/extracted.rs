@@ -67,12 +67,14 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if host.metadata(&name)?.is_some_and(|found| found.is_file()) {
         return Err(cannot("extract to", name)("it is a file"));
     }
+
     if args.filled("if_missing").is_some() && !record.is(UNFINISHED) {
         let path = absolute(host, args, "if_missing")?;
         if host.file_type(&path)?.is_some() {
             return Found::as_wanted(format!("Path {path} exists"));
         }
     }
+
     let origin = Origin::choose(host, args)?;
     let format = Format::of(args, origin.file_name())?;
     let owner = Ownership::read(args)?;
@@ -81,6 +83,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if let Some(complaint) = origin.lacking(host).or(lacks_unzip) {
         return Found::lacking(complaint);
     }
+
     let extraction = Extraction {
         args: args.clone(),
         dir: name.into(),
@@ -90,10 +93,12 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         record,
         archive: OnceCell::new(),
     };
+
     if extraction.origin.is_remote() && !host.is_dir(&extraction.dir) {
         extraction.origin.checksum(host)?;
         return Found::differs(extraction.foretold(), |host| extraction.compare(host)?.act(host));
     }
+
     extraction.compare(host)
 }
 
@@ -105,6 +110,7 @@ impl Extraction {
         if is_known && args.flag("skip_files_list_verify", false)? && host.is_dir(&self.dir) {
             return Found::as_wanted("The archive has the hash of the one that was extracted");
         }
+
         let list = if is_known {
             self.record.list.clone()
         } else {
@@ -116,6 +122,7 @@ impl Extraction {
         let is_outdated =
             !is_known && self.record.version.is_some() && args.flag("source_hash_update", false)?;
         let foreign = self.foreign(host, &members)?;
+
         if !is_complete
             || is_outdated
             || self.record.is(UNFINISHED)
@@ -126,12 +133,14 @@ impl Extraction {
                 self.record.write(host, &version, &list).map(|()| report)
             });
         }
+
         let changes =
             if foreign.is_empty() { json!({}) } else { json!({"updated ownership": true}) };
         let report = StateResult::new("All files in archive are already present", changes);
         if is_known && foreign.is_empty() {
             return Found::as_wanted(report.comment);
         }
+
         let foretold = StateResult { result: foreign.is_empty().then_some(true), ..report.clone() };
         Ok(Found::Differs(Change::new(foretold, move |host| {
             self.give_to_owner(host, &foreign)?;
@@ -153,6 +162,7 @@ impl Extraction {
         if let Some(archive) = self.archive.get() {
             return Ok(archive);
         }
+
         let archive = self.origin.fetch(host)?;
         if !self.origin.is_remote() {
             self.origin.check_hash(host, &archive)?;
@@ -169,6 +179,7 @@ impl Extraction {
         if self.origin.is_remote() && !self.args.flag("use_etag", false)? {
             return Ok("unverified".into());
         }
+
         let archive = self.archive(host)?;
         let mut hasher = blake3::Hasher::new();
         hasher.update_reader(archive.open()?).map_err(cannot("read", archive.path()))?;
@@ -181,6 +192,7 @@ impl Extraction {
         if top.is_empty() {
             return Err(cannot("extract", without_password(&self.origin.url))("it holds no files"));
         }
+
         if self.args.flag("enforce_toplevel", true)?
             && (count(Kind::Directory) > 1 || count(Kind::File) > 0)
         {
@@ -189,6 +201,7 @@ impl Extraction {
                     .into(),
             ));
         }
+
         Ok(())
     }
 
@@ -210,14 +223,17 @@ impl Extraction {
             is_complete &= fits == Some(true);
             in_the_way.extend((fits == Some(false)).then_some(path));
         }
+
         let may_remove = self.args.flag("force", false)?
             || self.args.flag("clean", false)?
             || self.args.flag("clean_parent", false)?;
+
         // Until its end, tar keeps an empty file in the place of a link.
         let is_placeholder = |path: &Path| {
             self.record.is(UNFINISHED)
                 && matches!(host.symlink_metadata(path), Ok(Some(found)) if found.is_file() && found.len() == 0)
         };
+
         match in_the_way.iter().find(|path| !may_remove && !is_placeholder(path)) {
             Some(path) => Err(FunctionError::Failed(format!(
                 "{} is of another type than in the archive: set force to replace it",
@@ -244,6 +260,7 @@ impl Extraction {
                 .into());
             }
         }
+
         let mut all = Vec::new();
         for top in
             tops.into_iter().filter(|_| self.owner.user.is_some() || self.owner.group.is_some())
@@ -252,6 +269,7 @@ impl Extraction {
             all.extend(host.walk(&top, if found.is_dir() { usize::MAX } else { 0 })?);
             all.push((top, found));
         }
+
         Ok(all
             .into_iter()
             .filter(|(_, found)| !self.owner.changes(host, found).is_empty())
@@ -283,12 +301,14 @@ impl Extraction {
         let names =
             super::trimmed(args, members.iter().map(|member| member.path.display().to_string()))?;
         self.record.write(host, UNFINISHED, "")?;
+
         if args.flag("clean_parent", false)? {
             host.remove(dir)?;
             removed = vec![dir.clone()];
         } else if args.flag("clean", false)? {
             removed = self.tops(members);
         }
+
         if !removed.is_empty() {
             removed.iter().try_for_each(|path| host.remove_below(dir, path))?;
             changes["removed"] = removed.iter().map(|path| path.to_string_lossy()).collect();
@@ -297,6 +317,7 @@ impl Extraction {
             host.create_dirs_with(dir, Permissions { gid: None, ..owner })?;
             changes["directories_created"] = json!([format!("{}/", dir.display())]);
         }
+
         self.format.unpack(host, args, archive.path(), members, dir)?;
         if self.format == Format::Zip && !args.flag("extract_perms", true)? {
             for member in members {
@@ -305,11 +326,13 @@ impl Extraction {
                 host.set_permissions_below(dir, &dir.join(&member.path), Permissions::mode(mode))?;
             }
         }
+
         let foreign = self.foreign(host, members)?;
         if !foreign.is_empty() {
             self.give_to_owner(host, &foreign)?;
             changes["updated ownership"] = true.into();
         }
+
         changes["extracted_files"] = names;
         Ok(StateResult::new(
             format!("{} extracted to {}/", without_password(&self.origin.url), dir.display()),

@@ -63,6 +63,7 @@ impl Format {
                     }
                     _ => args.words("list_options")?,
                 };
+
                 tar(args, archive)?.args(more).args([
                     "-tvP",
                     "--numeric-owner",
@@ -72,6 +73,7 @@ impl Format {
             }
             Self::Zip => unzip().arg("-Z1").path_arg("", archive, Access::Open),
         };
+
         host.query(&program)?.checked()
     }
 
@@ -90,16 +92,19 @@ impl Format {
                     (unquoted(line), if line.starts_with('l') { Kind::Link } else { Kind::File })
                 }
             };
+
             if path.has_root() || path.components().any(|part| part == Component::ParentDir) {
                 return Err(FunctionError::Failed(format!(
                     "The archive holds {}, which leads out of its directory: do not trust it",
                     path.display()
                 )));
             }
+
             let path: PathBuf =
                 path.components().filter(|part| *part != Component::CurDir).collect();
             members.extend(path.file_name().is_some().then_some(Member { path, kind }));
         }
+
         Ok(members)
     }
 
@@ -124,6 +129,7 @@ impl Format {
                     } else {
                         format!("-P {password}")
                     };
+
                 let excluded = super::names(args, "excludes")?;
                 let unzip = unzip()
                     .env("UNZIP", password)
@@ -136,6 +142,7 @@ impl Format {
                     .args(excluded)
             }
         };
+
         let program = program
             .uses(parents(members.iter().map(|member| member.path.as_path())), Access::ByName);
         let program =
@@ -185,6 +192,7 @@ pub(super) fn tar_options(args: &Args, dropped: &str) -> Result<Vec<String>, Arg
             *word = format!("-{}", letters.replace(|letter| dropped.contains(letter), ""));
         }
     }
+
     words.retain(|word| word != "-");
     Ok(words)
 }
@@ -213,6 +221,7 @@ pub(super) fn unquoted(line: &str) -> PathBuf {
             }
             [byte, ..] => (*byte, 1),
         };
+
         name.push(byte);
         rest = &rest[len..];
     }

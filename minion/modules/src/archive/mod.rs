@@ -105,6 +105,7 @@ fn tar(host: &HostMut, args: &Args) -> Outcomes {
         "acls",
         "xattrs",
     ];
+
     check_options(&options, "cxtrudvzjJaphkmoS", &long)?;
     let has = |letters: &str| {
         options.iter().any(|option| {
@@ -126,6 +127,7 @@ fn tar(host: &HostMut, args: &Args) -> Outcomes {
     if let Some(dest) = &dest {
         tar = tar.path_arg("--directory=", dest, Access::Open);
     }
+
     let dest = Path::new(dest.as_deref().unwrap_or_default());
 
     let sources = sources(host, args)?;
@@ -137,6 +139,7 @@ fn tar(host: &HostMut, args: &Args) -> Outcomes {
         let access = if has("h") { Access::Tree } else { Access::Entry };
         tar = tar.uses(sources.iter().map(|source| dest.join(source)), access);
     }
+
     lines(host, args, tar.args(&options).arg("--").args(sources))
 }
 
@@ -157,6 +160,7 @@ fn members_to_extract(
 fn gzip(host: &HostMut, args: &Args, program: &str, argument: &str) -> Outcomes {
     let options = args.words("options")?;
     check_options(&options, "fknNqv123456789", &["best", "fast", "force", "keep", "verbose"])?;
+
     // With -f, gzip follows a link at the last name.
     let file = absolute(host, args, argument)?;
     lines(
@@ -183,6 +187,7 @@ fn unzip(host: &HostMut, args: &Args) -> Outcomes {
     check_options(&args.words("options")?, "ajnoquDL", &[])?;
     let archive = host.fetch(&absolute(host, args, "zip_file")?, "")?;
     let dir = absolute(host, args, "dest")?;
+
     let members = Format::Zip.members(&Format::Zip.list(host, args, archive.path())?)?;
     let excluded: Vec<Glob> = names(args, "excludes")?.iter().map(|name| Glob::new(name)).collect();
     let names = trimmed(
@@ -192,6 +197,7 @@ fn unzip(host: &HostMut, args: &Args) -> Outcomes {
             .map(Member::name)
             .filter(|name| !excluded.iter().any(|glob| glob.matches(name))),
     )?;
+
     let mkdir = Program::new("mkdir").arg("-p").path_arg("", host.path(&dir), Access::ByName);
     host.run(&mkdir.runas(args.text("runas")?))?.checked()?;
     Format::Zip.unpack(host, args, archive.path(), &members, dir.as_ref())?;
@@ -210,6 +216,7 @@ fn list(host: &Host, args: &Args) -> Outcomes {
     if !args.flag("verbose", false)? {
         return Ok(Value::from_iter(members.iter().map(Member::name)).into());
     }
+
     let mut lists = json!({});
     for (prefix, members) in [("", &members), ("top_level_", &format::top_level(&members))] {
         for (key, kind) in [("dirs", Kind::Directory), ("files", Kind::File), ("links", Kind::Link)]
@@ -218,5 +225,6 @@ fn list(host: &Host, args: &Args) -> Outcomes {
                 members.iter().filter(|member| member.kind == kind).map(Member::name).collect();
         }
     }
+
     Ok(lists.into())
 }

@@ -40,12 +40,14 @@ fn words(args: &Args) -> Result<Vec<String>, ArgumentError> {
         }
         _ => None,
     };
+
     let shell = match args.get("shell") {
         _ if !args.flag("python_shell", true)? => None,
         Some(Value::Bool(false)) => None,
         Some(Value::Bool(true)) | None => Some("/bin/sh".to_owned()),
         Some(_) => args.text("shell")?,
     };
+
     let program = match (words, shell) {
         // A list is run as it is: no shell sees it.
         (Some(words), _) => words,
@@ -53,12 +55,14 @@ fn words(args: &Args) -> Result<Vec<String>, ArgumentError> {
         (None, None) => shlex::split(&args.required_text("cmd")?)
             .ok_or_else(|| ArgumentError("cmd has a quote that is not closed".into()))?,
     };
+
     if program.first().is_none_or(String::is_empty) {
         return Err(ArgumentError("cmd is empty".into()));
     }
     if program.iter().any(|word| word.contains('\0')) {
         return Err(ArgumentError("cmd holds a zero byte".into()));
     }
+
     Ok(program)
 }
 
@@ -69,6 +73,7 @@ fn program(context: &Context, args: &Args, words: Vec<String>) -> Result<Program
         let rest = env.iter().rfind(|(name, _)| name == "PATH").map_or(PATH, |(_, path)| path);
         env.push(("PATH".into(), format!("{first}:{rest}")));
     }
+
     Ok(Program {
         words,
         runas: args.text("runas")?,

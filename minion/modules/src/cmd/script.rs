@@ -43,6 +43,7 @@ pub(super) fn write(
             written => return written.map_err(cannot("write the script to", cwd)),
         }
     }
+
     let directory = std::env::temp_dir();
     write_into(&directory).map_err(cannot("write the script to", &directory))
 }

@@ -77,6 +77,7 @@ fn look_at_script(host: &Host, args: &Args) -> Looked {
             &program,
             &script::content(host, &args.clone().or("source", source))?,
         )?;
+
         // A line of arguments is read by the shell, a list is not.
         let (line, list) = match args.filled("args") {
             Some(Value::Array(_)) => (String::new(), args.texts("args")?),
@@ -89,6 +90,7 @@ fn look_at_script(host: &Host, args: &Args) -> Looked {
             // The shell may not have opened it yet.
             file.keep();
         }
+
         Ok(report)
     })
 }
@@ -101,6 +103,7 @@ fn look(host: &Host, args: &Args, quote: char, execute: Execute) -> Looked {
         json!({"cmd": name}),
     );
     let test_name = args.list("stateful").iter().find_map(|option| option.get("test_name"));
+
     let trial = test_name.map(|name| args.clone().with("name", name.clone()));
     let args = args.clone();
     let act = move |host: &HostMut| execute(host, &args);
@@ -132,6 +135,7 @@ fn shell(host: &Host, args: &Args) -> Result<Program, FunctionError> {
 /// ends with it.
 fn chroot(mut program: Program, root: String) -> Program {
     const ENTER: &str = r#"for it in dev proc sys; do [ ! -d "$0/$it" ] || mount --rbind "/$it" "$0/$it" || exit; done; exec chroot "$@""#;
+
     // The shell of that root runs with the permissions of `runas`, but the mounts are made as root.
     let is_root = program.runas.as_deref().is_none_or(|user| matches!(user, "root" | "0"));
     let shell_access = if is_root { Access::Execute } else { Access::ByName };
@@ -164,6 +168,7 @@ fn execute(
             "Desired working directory \"{cwd}\" is not available"
         )));
     }
+
     if args.flag("bg", false)? {
         let pid = host.wait(process::start(&host.context, &program))?;
         return Ok(StateResult::new(
@@ -171,6 +176,7 @@ fn execute(
             json!({"pid": pid, "retcode": null, "stdout": "", "stderr": ""}),
         ));
     }
+
     let ran = super::run_judged(host, args, &program)?;
     let mut report =
         StateResult { result: Some(ran.retcode == 0), ..StateResult::new(comment, ran.to_value()) };
@@ -179,6 +185,7 @@ fn execute(
             .warnings
             .push("The argument 'user' has no effect, as in Salt: write 'runas'.".into());
     }
+
     Ok(if args.filled("stateful").is_some() {
         stateful(report, &ran.stdout, &ran.stderr)
     } else {
@@ -191,16 +198,19 @@ fn stateful(report: StateResult, stdout: &str, stderr: &str) -> StateResult {
     if stdout.is_empty() {
         return StateResult { comment: stderr.into(), changes: json!({}), ..report };
     }
+
     let Some((changed, mut said, stdout)) = statement(stdout) else {
         let comment = "Failed parsing script output! Stdout must be JSON or a line of name=value \
                        pairs."
             .into();
         return StateResult { comment, ..report }.failed();
     };
+
     let comment = said.shift_remove("comment").as_ref().map(python::text).unwrap_or_default();
     for (key, value) in report.changes.as_object().into_iter().flatten() {
         said.entry(key).or_insert_with(|| value.clone());
     }
+
     said.insert("stdout".into(), stdout.into());
     StateResult { comment, changes: if changed { said.into() } else { json!({}) }, ..report }
 }
@@ -215,6 +225,7 @@ fn statement(stdout: &str) -> Option<(bool, Map, &str)> {
             };
             Some((shlex::split(last)?.iter().map(pair).collect::<Option<_>>()?, before))
         })?;
+
     match said.get("changed").map(|changed| python::text(changed).to_lowercase()).as_deref() {
         Some("true" | "yes" | "1") => Some((true, said, before)),
         Some("false" | "no" | "0") | None => Some((false, said, before)),

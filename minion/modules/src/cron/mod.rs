@@ -88,6 +88,7 @@ type Edit = fn(&Host, &mut Table, &Args) -> Result<Edited, ArgumentError>;
 fn look(host: &Host, args: &Args, noun: &str, edit: Edit) -> Looked {
     let user = user(args)?;
     let name = args.required_text("name")?.trim().to_owned();
+
     // An earlier state may still bring cron or the user. Until then the act fails.
     let can_exist = host.has_tool("crontab") && host.uid(&user).is_some();
     let mut table = if can_exist { Table::parse(&read(host, &user)?) } else { Table::default() };
@@ -98,6 +99,7 @@ fn look(host: &Host, args: &Args, noun: &str, edit: Edit) -> Looked {
         Edited::Updated => ("updated", String::new()),
         Edited::Removed => ("removed", format!(" from {user}'s crontab")),
     };
+
     let done = StateResult::new(format!("{noun} {name} {verb}{place}"), json!({user: name}));
     let args = args.clone();
     Found::differs(
@@ -117,9 +119,11 @@ fn edit(host: &HostMut, args: &Args, edit: Edit) -> Outcomes {
         Edited::Updated => "updated",
         Edited::Removed => "removed",
     };
+
     if text.contains(char::REPLACEMENT_CHARACTER) {
         return Err(cannot("edit the crontab of", user)("it is no UTF-8; convert it with iconv"));
     }
+
     host.run(&crontab(host, &user).arg("-").stdin(table.text()))?.checked()?;
     Ok(json!(answer).into())
 }
@@ -168,6 +172,7 @@ fn set_job(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, Argume
         }
         None => times(args, old.as_ref(), &format!("{} {command}", host.context.id))?,
     };
+
     let comment = args
         .text("comment")?
         .map_or_else(|| old.as_ref()?.comment.clone(), |text| table::comment(&text));
@@ -190,6 +195,7 @@ fn times(args: &Args, old: Option<&Job>, seed: &str) -> Result<Vec<String>, Argu
         else {
             return word(name, &text, "*,-/~");
         };
+
         let kept = old
             .and_then(|old| old.times.get(at)?.parse().ok())
             .filter(|number| range.contains(number));
@@ -198,6 +204,7 @@ fn times(args: &Args, old: Option<&Job>, seed: &str) -> Result<Vec<String>, Argu
             + usize::from(u16::from_be_bytes([high, low])) % range.len();
         Ok(kept.map_or(drawn, usize::from).to_string())
     };
+
     FIELDS.into_iter().enumerate().map(field).collect()
 }
 
@@ -209,6 +216,7 @@ fn remove_job(_: &Host, table: &mut Table, args: &Args) -> Result<Edited, Argume
         times
             .extend(args.filled_line(name)?.filter(|_| args.is_named(name)).map(|time| (at, time)));
     }
+
     let is_meant = |job: &mut Job| {
         (if job.identifier.is_some() {
             job.identifier == identifier
@@ -216,6 +224,7 @@ fn remove_job(_: &Host, table: &mut Table, args: &Args) -> Result<Edited, Argume
             job.command == command
         }) && times.iter().all(|(at, time)| job.times.get(*at) == Some(time))
     };
+
     Ok(if table.jobs.extract_if(.., is_meant).count() == 0 {
         Edited::Absent
     } else {
@@ -230,9 +239,11 @@ fn set_variable(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, A
             .filter(|value| !value.is_empty())
             .map_or("\"\"".into(), |value| value.trim().into()),
     );
+
     if table.variables.iter().rfind(|(name, _)| *name == variable.0) == Some(&variable) {
         return Ok(Edited::Present);
     }
+
     let was_set = matches!(remove_variable(host, table, args)?, Edited::Removed);
     table.variables.push(variable);
     Ok(if was_set { Edited::Updated } else { Edited::New })
@@ -253,6 +264,7 @@ fn list_tab(host: &Host, args: &Args) -> Outcomes {
         }
         described
     };
+
     let jobs = |special: bool| {
         table.jobs.iter().filter(|job| job.is_special() == special).map(describe).collect::<Value>()
     };

@@ -52,6 +52,7 @@ impl Table {
                 table.strays.push(line.into());
             }
         }
+
         table.strays.extend(comments.into_iter().map(Into::into));
         table
     }
@@ -102,7 +103,9 @@ impl Job {
             times.push(field.into());
             rest = behind.trim_start();
         }
+
         let comments = comments.join("\n");
+
         // An earlier identifier is that of a job whose line was deleted by hand.
         let (before, named) = comments.rsplit_once(IDENTIFIER).unwrap_or((&comments, ""));
         let (identifier, after) = named.split_at(named.find('\n').unwrap_or(named.len()));
@@ -125,6 +128,7 @@ impl fmt::Display for Job {
         if !head.is_empty() {
             writeln!(out, "# {}", head.join(" "))?;
         }
+
         write!(
             out,
             "{}{} {}",

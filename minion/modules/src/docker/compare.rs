@@ -53,6 +53,7 @@ pub(super) fn expected(body: &Value, image: &Value) -> Value {
             _ => {}
         }
     }
+
     json!({"Config": config, "HostConfig": body["HostConfig"]})
 }
 
@@ -66,6 +67,7 @@ pub(super) fn differences(found: &Value, expected: &Value) -> Value {
         .map(|setting| setting.1)
         .chain(further)
         .map(|field| ("HostConfig", field));
+
     for (section, field) in CONFIG.iter().map(|setting| ("Config", setting.1)).chain(host_fields) {
         let [old, new] = [found, expected].map(|container| plain(container, section, field));
         if !if FILLED_BY_DAEMON.contains(&field) { includes(&old, &new) } else { old == new } {
@@ -73,6 +75,7 @@ pub(super) fn differences(found: &Value, expected: &Value) -> Value {
                 json!({"old": found[section][field], "new": expected[section][field]});
         }
     }
+
     changes
 }
 
@@ -80,6 +83,7 @@ pub(super) fn differences(found: &Value, expected: &Value) -> Value {
 fn plain(container: &Value, section: &str, field: &str) -> Value {
     let value = &container[section][field];
     let host_config = &container["HostConfig"];
+
     let texts = || items(value).into_iter().map(|item| python::text(&item));
     let entries = || value.as_object().into_iter().flatten();
     let last = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();
@@ -132,6 +136,7 @@ pub(super) fn essence(value: &Value) -> Value {
     } else {
         value.clone()
     };
+
     essential.sort_all_objects();
     if python::is_true(&essential) { essential } else { Value::Null }
 }

@@ -34,11 +34,13 @@ pub(super) fn running(host: &Host, args: &Args) -> Looked {
     } else if args.flag("force", false)? {
         (replaces, changes["forced_update"]) = (true, json!(true));
     }
+
     if let Some((old, image)) = old.as_ref().zip(image.as_ref()) {
         let settings = compare::differences(old, &compare::expected(&wanted.body, image));
         if settings != json!({}) {
             (replaces, changes["container"]) = (true, settings);
         }
+
         wanted
             .endpoints
             .differences(old)
@@ -48,10 +50,12 @@ pub(super) fn running(host: &Host, args: &Args) -> Looked {
             changes["state"] = json!({"old": status(old), "new": "running"});
         }
     }
+
     let subject = format!("Container '{}'", wanted.name);
     if changes == json!({}) {
         return Found::as_wanted(format!("{subject} is already configured as specified"));
     }
+
     match old {
         Some(old) if !replaces => {
             Found::to_be(&subject, "updated", changes, move |host| wanted.keep(host, &old))
@@ -64,6 +68,7 @@ pub(super) fn running(host: &Host, args: &Args) -> Looked {
                     if image.is_none() {
                         host.execute(&wanted.daemon.client(host).args(["pull", &wanted.image]))?;
                     }
+
                     wanted.replace(
                         host,
                         old.as_ref(),
@@ -80,6 +85,7 @@ pub(super) fn watched(host: &Host, args: &Args) -> Looked {
     if signal == "force" {
         return running(host, &args.clone().with("force", true));
     }
+
     let Wanted { daemon, name, .. } = Wanted::read(host, args)?;
     Found::to_be(
         &format!("Container '{name}'"),
@@ -155,16 +161,19 @@ impl Wanted {
                 );
                 return Ok(StateResult { comment, ..report });
             }
+
             stop(host, daemon, old, self.shutdown_timeout_s)?;
             remove(host, daemon, old)?;
             report.changes["container_id"]["removed"] = json!([id(old)]);
         }
+
         daemon.post(
             host,
             &format!("/containers/{}/rename?name={}", id(&new), self.name),
             &Value::Null,
         )?;
         report.changes["container_id"]["added"] = id(&new).into();
+
         // As in Salt, `start: False` still lets a container run once.
         match (self.starts || old.is_none()).then(|| self.start(host, &new)) {
             Some(Err(failure)) => {
@@ -201,6 +210,7 @@ impl Wanted {
     fn start(&self, host: &HostMut, container: &Value) -> Result<(), FunctionError> {
         let action = if status(container) == "paused" { "unpause" } else { "start" };
         self.daemon.post(host, &format!("/containers/{}/{action}", id(container)), &Value::Null)?;
+
         if self.starts
             && self.daemon.container(host, &self.name)?.is_none_or(|now| status(&now) != "running")
         {
@@ -228,6 +238,7 @@ fn is_in_vain(changes: &Value, old: &Value, new: &Value) -> bool {
 pub(super) fn stopped(host: &Host, args: &Args) -> Looked {
     let daemon = Daemon::new(host, args)?;
     let timeout_s = args.integer("shutdown_timeout")?;
+
     let names = args.texts(if args.get("containers").is_some() { "containers" } else { "name" })?;
     let mut changes = json!({});
     let mut running = Vec::new();
@@ -248,10 +259,12 @@ pub(super) fn stopped(host: &Host, args: &Args) -> Looked {
             Some(_) | None => {}
         }
     }
+
     let subject = format!("Container '{}'", names.join("', '"));
     if running.is_empty() {
         return Found::as_wanted(format!("{subject} is not running"));
     }
+
     Found::to_be(&subject, "stopped", changes, move |host| {
         running.iter().try_for_each(|found| stop(host, &daemon, found, timeout_s))
     })
@@ -267,6 +280,7 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
             "Container '{name}' has to be stopped first, or removed with force"
         ));
     }
+
     Found::to_be(
         &format!("Container '{name}'"),
         "removed",

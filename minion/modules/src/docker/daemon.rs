@@ -98,6 +98,7 @@ impl Daemon {
             method,
             &format!("http://docker{path}"),
         ]);
+
         if !body.is_null() {
             // Within quotes, curl reads the escapes that JSON has for a text of JSON.
             curl = curl.stdin(format!(
@@ -105,6 +106,7 @@ impl Daemon {
                 Value::from(body.to_string())
             ));
         }
+
         let answer = host.output(&curl.timeout((method == "GET").then_some(self.timeout)));
         let answer = answer.map_err(cannot("reach the Docker daemon at", &self.socket))?;
         let (body, status) = answer.rsplit_once('\n').unwrap_or(("", &answer));
@@ -150,6 +152,7 @@ pub(super) fn reference(given: &str) -> Result<String, ArgumentError> {
             "{given} is no reference to an image, as library/debian:12 is"
         )));
     }
+
     let is_id =
         reference.len() >= SHORT_ID_LEN && reference.chars().all(|digit| digit.is_ascii_hexdigit());
     let has_tag = reference.rsplit('/').next().is_some_and(|last| last.contains(':'));

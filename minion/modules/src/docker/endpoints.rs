@@ -36,6 +36,7 @@ impl Endpoints {
                 .cloned()
                 .unwrap_or_else(|| Map::from_iter([(python::text(item), Value::Null)]))
         };
+
         let mut endpoints = Map::new();
         for (network, given) in items(networks).iter().flat_map(named) {
             let given = Args::bind(
@@ -47,6 +48,7 @@ impl Endpoints {
             endpoint["IPAMConfig"] = fields(&given, ADDRESSES)?;
             endpoints.insert(daemon::name(&network)?, tidy(&endpoint));
         }
+
         Ok(Self(Some(endpoints)))
     }
 
@@ -59,6 +61,7 @@ impl Endpoints {
         let Some(wanted) = &self.0 else { return Map::new() };
         let connected =
             container["NetworkSettings"]["Networks"].as_object().into_iter().flat_map(Map::keys);
+
         let change = |network: &String| {
             let old = endpoint(container, network);
             let new = wanted.get(network);

@@ -22,11 +22,13 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     if old.is_some() && !args.flag("force", false)? {
         return Found::as_wanted(format!("Image {reference} already present"));
     }
+
     let foretold = StateResult::new(
         format!("Image {reference} is set to be {verb}"),
         json!({&reference: verb}),
     );
     let is_new = old.is_none();
+
     let args = args.clone();
     let act = move |host: &HostMut| {
         program.map_or_else(
@@ -38,6 +40,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
             if new == old { json!({}) } else { json!({&reference: {"old": old, "new": new}}) };
         Ok(StateResult::new(format!("Image {reference} has been {verb}"), changes))
     };
+
     if is_new { Found::differs(foretold, act) } else { Found::unknown(foretold, act) }
 }
 
@@ -47,6 +50,7 @@ fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, Funct
         &[],
         &args.mapping("kwargs")?,
     )?;
+
     let dir = args.required_text("build")?;
     let mut program = docker
         .args(["build", "--tag", reference])
@@ -60,6 +64,7 @@ fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, Funct
         // Without a value on the command line, the client takes that of its environment.
         program = program.arg(format!("--build-arg={name}")).env(name, value);
     }
+
     let dockerfile = args.filled_line("dockerfile")?.map(|file| Path::new(&dir).join(file));
     Ok(program.uses(dockerfile, Access::ByName).arg("--").path_arg("", &dir, Access::ByName))
 }
@@ -82,6 +87,7 @@ fn load(
         .lines()
         .filter_map(|line| line.strip_prefix("Loaded image")?.rsplit(' ').next())
         .collect();
+
     match loaded[..] {
         _ if loaded.contains(&reference) => Ok(()),
         [image] => host.execute(&daemon.client(host).args(["tag", "--", image, reference])),
@@ -100,9 +106,11 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
         let reference = daemon::reference(name)?;
         there.extend(daemon.image(host, &reference)?.map(|_| reference));
     }
+
     if there.is_empty() {
         return Found::as_wanted(format!("Image {} is not present", names.join(", ")));
     }
+
     Found::to_be(
         &format!("Image {}", there.join(", ")),
         "removed",

@@ -51,6 +51,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let network = Network::read(host, args)?;
     let body = settings(args)?;
     let old = network.daemon.network(host, &network.name)?;
+
     let mut changes = old.as_ref().map_or(json!({"created": true}), |old| differences(old, &body));
     let creates = changes != json!({});
     let mut joining = Vec::new();
@@ -63,12 +64,14 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
             joining.push(found);
         }
     }
+
     let subject = format!("Network '{}'", network.name);
     if changes == json!({}) {
         return Found::as_wanted(format!(
             "{subject} already exists, and is configured as specified"
         ));
     }
+
     let reconnects = args.get("containers").is_none() && args.flag("reconnect", true)?;
     Found::to_be(
         &subject,
@@ -95,6 +98,7 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     let Some(old) = network.daemon.network(host, &network.name)? else {
         return Found::as_wanted(format!("{subject} already absent"));
     };
+
     Found::to_be(&subject, "removed", json!({"removed": true}), move |host| {
         network.remove(host, &old).map(drop)
     })
@@ -103,6 +107,7 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
 fn settings(args: &Args) -> Result<Value, ArgumentError> {
     let args = &without_aliases(args, ALIASES)?.or("driver", "bridge").or("ipam_driver", "default");
     args.at_most_one(&["ipam", "ipam_pools", "subnet"])?;
+
     let mut pools = Vec::from_iter(Some(fields(args, POOL)?).filter(|pool| *pool != json!({})));
     for pool in args.list("ipam_pools") {
         let parameters = parameters!(
@@ -116,6 +121,7 @@ fn settings(args: &Args) -> Result<Value, ArgumentError> {
         )?;
         pools.push(fields(&without_aliases(&pool, ALIASES)?, POOL)?);
     }
+
     let mut ipam =
         fields(args, &[("ipam_driver", "Driver", TEXT), ("ipam_opts", "Options", PAIRS)])?;
     ipam["Config"] = pools.into();
@@ -169,6 +175,7 @@ impl Network {
                 self.name
             )));
         }
+
         let mut members = Vec::new();
         for listed in
             items(&self.daemon.get(host, "/containers/json?all=true")?.unwrap_or_default())
@@ -177,6 +184,7 @@ impl Network {
                 members.extend(self.daemon.container(host, id(&listed))?);
             }
         }
+
         members.iter().try_for_each(|member| disconnect(host, &self.daemon, &self.name, member))?;
         self.daemon.delete(host, &format!("/networks/{}", id(found))).map(|()| members)
     }

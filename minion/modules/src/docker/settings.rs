@@ -130,6 +130,7 @@ const COUNT: usize = OWN.len() + CONFIG.len() + HOST_CONFIG.len() + ALIASES.len(
 pub(super) const PARAMETERS: [Parameter; COUNT] = {
     let mut all = [catalog::value("").or("None"); COUNT];
     let mut at = 0;
+
     let config = OWN.len();
     let host_config = OWN.len() + CONFIG.len();
     let aliases = COUNT - ALIASES.len();
@@ -142,6 +143,7 @@ pub(super) const PARAMETERS: [Parameter; COUNT] = {
         }
         at += 1;
     }
+
     all
 };
 
@@ -153,15 +155,18 @@ pub(super) fn container(args: &Args) -> Result<Value, ArgumentError> {
     if log != json!({}) && args.get("log_config").is_none() {
         host_config["LogConfig"] = log;
     }
+
     args.mapping("host_config")?.into_iter().for_each(|(field, value)| host_config[field] = value);
     for (port, _) in host_config["PortBindings"].as_object().into_iter().flatten() {
         body["ExposedPorts"][port] = json!({});
     }
+
     for path in
         items(&host_config["Binds"]).iter().filter_map(|bind| bind.as_str()?.split(':').nth(1))
     {
         body["Volumes"][path] = json!({});
     }
+
     if !args.flag("detach", false)? {
         let has_stdin = body["OpenStdin"] == true;
         for (field, value) in [
@@ -173,6 +178,7 @@ pub(super) fn container(args: &Args) -> Result<Value, ArgumentError> {
             body[field] = value.into();
         }
     }
+
     body["Image"] = args.required_text("image")?.into();
     body["HostConfig"] = host_config;
     Ok(body)

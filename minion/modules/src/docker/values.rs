@@ -90,6 +90,7 @@ fn record(value: &Value) -> Option<Value> {
             .chain(word.chars().skip(1))
             .collect::<String>()
     };
+
     let maps: Vec<Map<_, _>> =
         items(value).iter().map(|item| item.as_object().cloned()).collect::<Option<_>>()?;
     Some(
@@ -176,12 +177,14 @@ fn port_bindings(value: &Value) -> Option<Value> {
             ),
             None => format!("{}:{inner}", python::text(outer)),
         };
+
         let all = map.iter().flat_map(|(inner, outer)| match outer {
             Value::Null => vec![inner.clone()],
             _ => items(outer).iter().map(|outer| written(inner, outer)).collect(),
         });
         return port_bindings(&all.collect());
     }
+
     let mut bindings = Map::new();
     for item in items(value) {
         let item = text(&item)?;
@@ -195,9 +198,11 @@ fn port_bindings(value: &Value) -> Option<Value> {
                 .map(u16::to_string)
                 .collect(),
         };
+
         // Some daemons listen everywhere for an address that they cannot read.
         let address = parts.next().unwrap_or_default().trim_matches(['[', ']']);
         (address.is_empty() || address.parse::<std::net::IpAddr>().is_ok()).then_some(())?;
+
         for (inner, outer) in inner.into_iter().zip(outer) {
             bindings
                 .entry(inner)
@@ -206,6 +211,7 @@ fn port_bindings(value: &Value) -> Option<Value> {
                 .push(json!({"HostIp": address, "HostPort": outer}));
         }
     }
+
     Some(bindings.into())
 }
 

@@ -27,6 +27,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             "Orphaned accumulator {name}: give it a require_in for the state of {file}"
         )));
     };
+
     let kept = host.kept::<Accumulators>();
     let mut all = kept.0.borrow_mut();
     let at = all.iter().position(|it| it.file == file && it.name == name).unwrap_or_else(|| {
@@ -34,6 +35,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         all.len() - 1
     });
     all[at].dependents.extend_from_slice(dependents);
+
     let mut comment = String::new();
     for item in args.list("text") {
         if !all[at].items.contains(item) {
@@ -41,6 +43,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             comment = format!("Accumulator {name} for file {file} was charged by text");
         }
     }
+
     Found::as_wanted(comment)
 }
 

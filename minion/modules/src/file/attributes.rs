@@ -42,6 +42,7 @@ fn relabelled(
     if wanted.is_empty() {
         return Ok(None);
     }
+
     let mut label = [0u8; 4096];
     let len = host
         .resolver()
@@ -83,6 +84,7 @@ pub(super) fn around(
     if wanted.is_some() {
         set_flags(host, path, &BTreeSet::new())?;
     }
+
     let done = work().and_then(|()| {
         let Some((_, new)) = relabelled(host, args, path)? else { return Ok(()) };
         let flags = rustix::fs::XattrFlags::empty();
@@ -97,6 +99,7 @@ fn set_flags(host: &HostMut, path: &Path, wanted: &BTreeSet<char>) -> Result<(),
     if !host.is_file(path) {
         return Ok(());
     }
+
     let word = |flag: &char| format!("{}{flag}", if wanted.contains(flag) { '+' } else { '-' });
     let words: Vec<String> = flags(host, path)?.symmetric_difference(wanted).map(word).collect();
     if !words.is_empty() {

@@ -26,11 +26,13 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if args.flag("append_newline", !content.ends_with('\n'))? {
         content.push('\n');
     }
+
     let newline = if file.text.split_once('\n').is_some_and(|(first, _)| first.ends_with('\r')) {
         "\r\n"
     } else {
         "\n"
     };
+
     let block = Block {
         start: args
             .filled_text("marker_start")?
@@ -39,6 +41,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         end: args.filled_text("marker_end")?.unwrap_or_else(|| "#-- end managed zone --".into()),
         newline,
     };
+
     let new = if file.text.contains(&block.start) {
         block.replace(&file.text)?
     } else {
@@ -68,12 +71,14 @@ impl Block {
                 is_inside = false;
             }
         }
+
         if is_inside {
             return Err(FunctionError::Failed(format!(
                 "Unterminated marked block: add the line {:?} where it ends",
                 self.end
             )));
         }
+
         Ok(new)
     }
 
@@ -89,12 +94,14 @@ impl Block {
                 )
             }
         };
+
         let at = at.ok_or_else(|| {
             FunctionError::Failed(
                 "Cannot edit marked block. Markers were not found in file: set append_if_not_found"
                     .into(),
             )
         })?;
+
         let block = [&self.start, self.newline, &self.content, &self.end, self.newline].concat();
         Ok(text::appended(&old[..at], &block) + &old[at..])
     }

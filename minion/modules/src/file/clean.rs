@@ -42,6 +42,7 @@ pub(super) fn strays(
     if host.resolve(dir) == Path::new("/") {
         return Err(FunctionError::Failed("Refusing to clean the root directory".into()));
     }
+
     let excluded = Patterns::read(args, "exclude_pat")?;
     let all: Vec<PathBuf> = host.walk(dir, usize::MAX)?.into_iter().map(|(path, _)| path).collect();
     for path in &all {
@@ -49,6 +50,7 @@ pub(super) fn strays(
             kept.push(path.clone());
         }
     }
+
     let kept: BTreeSet<&Path> =
         kept.iter().flat_map(|path| path.ancestors()).chain([dir]).collect();
     let is_stray = |path: &PathBuf| {

@@ -27,6 +27,7 @@ impl Content {
         if args.filled("template").is_none() {
             return origin.fetch(host).map(Self::File);
         }
+
         let mut variables = args.keywords().clone();
         let mode = ownership::mode(args, "mode").ok().flatten().map(|mode| format!("{mode:04o}"));
         let own = [
@@ -49,6 +50,7 @@ impl Content {
                  and set allow_empty to True"
             )));
         }
+
         let parts = value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice);
         let mut text: String =
             parts.iter().map(|part| python::whole_lines(&python::text(part))).collect();
@@ -58,6 +60,7 @@ impl Content {
         if args.filled("template").is_some() {
             text = source::render(host, args, &text, None, Map::new())?;
         }
+
         Ok(Some(Self::Bytes(text::encode(args, &text)?)))
     }
 
@@ -71,6 +74,7 @@ impl Content {
         args.at_most_one(&["dataset", "dataset_pillar"])?;
         let argument = args.at_most_one(&["serializer", "formatter"])?.unwrap_or("serializer");
         let format = args.choice(argument, &["yaml", "json"])?.unwrap_or("yaml");
+
         let mut data = match args.filled_text("dataset_pillar")? {
             Some(key) => present("Pillar", &key, host.tree().pillar(&key, ":")?)?,
             None => args
@@ -78,6 +82,7 @@ impl Content {
                 .cloned()
                 .ok_or_else(|| ArgumentError("it needs dataset or dataset_pillar".into()))?,
         };
+
         if args.flag("merge_if_exists", false)?
             && let Some(file) = TextFile::read(host, args, name)?
         {
@@ -91,6 +96,7 @@ impl Content {
                 return Ok(None);
             }
         }
+
         let is_encoded = args.get("encoding").is_some();
         let defaults = match format {
             "json" => json!({"indent": 2, "sort_keys": true, "ensure_ascii": false}),
@@ -123,6 +129,7 @@ impl Content {
             new.by_ref().take(SHOWN_BYTES_MAX + 1).read_to_end(&mut pieces[1])?;
             Ok(pieces)
         };
+
         let first = next().map_err(cannot("compare", name))?;
         let mut is_equal = first[0] == first[1];
         while is_equal {
@@ -132,6 +139,7 @@ impl Content {
             }
             is_equal = old == new;
         }
+
         Ok(Some(first))
     }
 }
@@ -142,6 +150,7 @@ fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, FunctionError
     for key in args.texts("contents_pillar")? {
         values.push(present("Pillar", &key, host.tree().pillar(&key, &delimiter)?)?);
     }
+
     for key in args.texts("contents_grains")? {
         let pointer: String = key
             .split(&delimiter)
@@ -149,6 +158,7 @@ fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, FunctionError
             .collect();
         values.push(present("Grain", &key, json!(json!(*host.context.grains).pointer(&pointer)))?);
     }
+
     Ok(match values.len() {
         0 => args.get("contents").cloned(),
         1 => values.pop(),

@@ -58,6 +58,7 @@ pub(super) fn is_ignored(args: &Args, old: &[u8], new: &[u8]) -> Result<bool, Ar
         }
         Some(lines)
     };
+
     Ok((ordering || whitespace || !signs.is_empty())
         && essence(old).is_some_and(|old| Some(old) == essence(new)))
 }

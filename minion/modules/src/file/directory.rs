@@ -34,6 +34,7 @@ impl Wanted {
     fn read(args: &Args) -> Result<Self, ArgumentError> {
         let own = Ownership::read(args)?
             .with_mode(ownership::mode(args, "dir_mode")?.or(ownership::mode(args, "mode")?));
+
         let words = args.filled("recurse").map_or(Ok(Vec::new()), |_| args.texts("recurse"))?;
         if let Some(word) = words.iter().find(|word| !RECURSE_WORDS.contains(&word.as_str())) {
             return Err(ArgumentError(format!(
@@ -41,6 +42,7 @@ impl Wanted {
                 RECURSE_WORDS.join(", ")
             )));
         }
+
         let has = |word: &str| words.iter().any(|it| it == word);
         let below = |ignore: &str, mode: Option<u32>| {
             (!words.is_empty() && !has(ignore)).then(|| Ownership {
@@ -49,6 +51,7 @@ impl Wanted {
                 mode: mode.filter(|_| has("mode")),
             })
         };
+
         let files = below("ignore_files", ownership::mode(args, "file_mode")?.or(own.mode));
         Ok(Self { files, dirs: below("ignore_dirs", own.mode), is_silent: has("silent"), own })
     }
@@ -60,6 +63,7 @@ impl Wanted {
         if !args.flag("children_only", false)? {
             all.extend(host.symlink_metadata(dir)?.map(|found| (dir.to_owned(), found)));
         }
+
         let follows = args.flag("follow_symlinks", false)?;
         let mut mends = Vec::new();
         for (path, found) in all {
@@ -70,6 +74,7 @@ impl Wanted {
                 false => self.files.as_ref(),
             };
             let behind = (follows && found.is_symlink()).then(|| host.follow(&path)).transpose()?;
+
             let found = if behind.is_some() { host.metadata(&path)? } else { Some(found) };
             let Some((ownership, found)) = ownership.zip(found) else { continue };
             let mut ownership = ownership.clone();
@@ -79,11 +84,13 @@ impl Wanted {
                 let target_owner = host.metadata(dir)?.map(|target| target.uid());
                 ownership.user.take_if(|user| host.uid(user) != target_owner);
             }
+
             let changes = ownership.changes(host, &found);
             if !changes.is_empty() {
                 mends.push(Mend { path, behind, ownership, changes });
             }
         }
+
         Ok(mends)
     }
 }
@@ -96,6 +103,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if !host.is_dir(&name) || !link_will_do && host.link(&name).is_some() {
         return create(host, args.clone(), name, wanted.own);
     }
+
     let dir = PathBuf::from(&name);
     host.follow(&dir)?;
     let mends = wanted.mends(host, args, &dir)?;
@@ -103,6 +111,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if args.flag("clean", false)? {
         strays = clean::strays(host, args, &dir, recurse::required(host, args, &dir)?)?;
     }
+
     let mut changes: Map = mends
         .iter()
         .map(|mend| (mend.path.display().to_string(), mend.changes.clone().into()))
@@ -115,6 +124,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if changes.is_empty() {
         return Found::as_wanted(format!("The directory {name} is in the correct state"));
     }
+
     let mut changes =
         if wanted.is_silent { json!({"recursion": "Changes silenced"}) } else { changes.into() };
     Found::differs(foretold(changes.clone()), move |host| {
@@ -157,9 +167,11 @@ fn create(host: &Host, args: Args, name: String, own: Ownership) -> Looked {
             }
         }
     }
+
     Found::differs(foretold(changes.clone()), move |host| {
         let path = Path::new(&name);
         let permissions = own.permissions(host)?;
+
         match backup {
             Some(backup) => paths::move_over(host, &args, path, &backup)?,
             None if in_the_way.is_some() => host.remove(path)?,
@@ -171,6 +183,7 @@ fn create(host: &Host, args: Args, name: String, own: Ownership) -> Looked {
                 &format!("No directory to create {name} in"),
             )?,
         }
+
         host.create_dirs_with(path, permissions)?;
         Ok(StateResult::new("", changes))
     })

@@ -24,6 +24,7 @@ pub(super) fn find(host: &Host, args: &Args) -> Outcomes {
     {
         tests.extend(args.text(key)?.map(|given| test(host, key, given)).transpose()?);
     }
+
     let depth_min = args.integer("mindepth")?.unwrap_or(0);
     let depth_max = args.integer("maxdepth")?.unwrap_or(usize::MAX);
     let columns = args.text("print")?.unwrap_or_else(|| "path".into());
@@ -42,6 +43,7 @@ pub(super) fn find(host: &Host, args: &Args) -> Outcomes {
             }
         }
     }
+
     answer(rows)
 }
 
@@ -115,6 +117,7 @@ fn amount(given: &str, units: &[(char, i64)]) -> Result<(i64, i64), ArgumentErro
             unit,
         ))
     };
+
     let sum = given
         .trim_start_matches(['+', '-'])
         .to_lowercase()

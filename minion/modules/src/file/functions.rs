@@ -128,6 +128,7 @@ fn edit(host: &HostMut, args: &Args, look: Look) -> Outcomes {
             Err(not_found(&path))
         };
     }
+
     let found = look(host, &args.clone().with("name", path))?;
     let report = if args.flag("dry_run", false)? { found.foretell() } else { found.act(host)? };
     let diff = report.changes["diff"].as_str();
@@ -156,6 +157,7 @@ fn link(host: &HostMut, args: &Args) -> Outcomes {
     if !may_replace && host.link(&path).is_some_and(|has| has != Path::new(&target)) {
         return Err(cannot("make the link", path)("another link is there; set force"));
     }
+
     let args =
         args.clone().with("name", path).with("target", target).with("inherit_user_and_group", true);
     symlink::look(host, &args)?.act(host).and(answer(true))
@@ -166,6 +168,7 @@ fn copy(host: &HostMut, args: &Args) -> Outcomes {
     let from = host.follow(&source)?;
     let to = host.follow(absolute(host, args, "dst")?)?;
     paths::check_apart(host, &from, &to)?;
+
     if host.metadata(&from)?.ok_or_else(|| not_found(&source))?.is_dir() {
         if !args.flag("recurse", false)? {
             return Err(cannot("copy", source)("it is a directory; set recurse"));
@@ -175,6 +178,7 @@ fn copy(host: &HostMut, args: &Args) -> Outcomes {
         }
         host.create_dirs(to.parent().unwrap_or(&to))?;
     }
+
     paths::copy_tree(host, &from, &to, Permissions::default()).and(answer(true))
 }
 
@@ -187,6 +191,7 @@ fn move_path(host: &HostMut, args: &Args) -> Outcomes {
     if (is_into || host.is_dir(from)) && host.symlink_metadata(&to)?.is_some() {
         return Err(cannot("move to", to)("it exists; remove it first"));
     }
+
     paths::move_over(host, args, from, &to)?;
     answer(json!({"result": true, "comment": format!("'{source}' moved to '{target}'")}))
 }

@@ -24,6 +24,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let mut settings = settings(args)?;
     let syntax = Syntax::read(args)?;
+
     let is_new = host.metadata(&name)?.is_none();
     if is_new && !args.flag("create_if_missing", false)? {
         let is_ignored = args.flag("ignore_if_missing", false)?;
@@ -33,6 +34,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             text::not_found(&name)
         };
     }
+
     let file = TextFile::read_or_empty(host, args, &name)?;
     let prunes = args.flag("prune", false)?;
     let mut new = String::new();
@@ -41,6 +43,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             new += &syntax.edit(line, &mut settings).unwrap_or_else(|| line.into());
         }
     }
+
     let lacking = settings.iter().filter(|setting| setting.lines_left > 0);
     let lacking = lacking.map(|setting| syntax.line(&setting.key, &setting.value));
     if is_new || args.flag("append_if_not_found", false)? {
@@ -48,6 +51,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     } else if args.flag("prepend_if_not_found", false)? {
         new = lacking.rev().chain([new]).collect();
     }
+
     file.wanted(new, &format!("File {name} is in correct state"), "Changes were made")
 }
 
@@ -58,6 +62,7 @@ fn settings(args: &Args) -> Result<Vec<Setting>, ArgumentError> {
     if pairs.is_empty() {
         return Err(ArgumentError("it needs key and value, or key_values".into()));
     }
+
     let lines_left = args.integer("count")?.unwrap_or(1);
     let setting = |(key, value): (&String, _)| {
         Ok(Setting {
@@ -87,6 +92,7 @@ impl Syntax {
             settings.iter_mut().find(|setting| same(&setting.key, key, self.key_ignore_case))?;
         let lines_left = setting.lines_left;
         setting.lines_left -= i64::from(lines_left > 0);
+
         match (bare != line, lines_left) {
             (true, ..=0) => None,
             (false, 0) => Some(String::new()),

@@ -15,6 +15,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if found.is_none() && !args.flag("create", false)? {
         return text::not_found(&name);
     }
+
     let args = args.clone().with("backup", args.filled("backup").map(|_| backup_ending(host)));
     let file = TextFile::read_or_empty(host, &args, &name)?.with_backup(Backup::BesideFile)?;
     let new = edited(&args, &file.text)?;
@@ -22,15 +23,18 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         Some(found) => ownership.changes(host, found),
         None => Map::from_iter([("new".into(), name.clone().into())]),
     };
+
     if new != file.text {
         changes.insert(
             "diff".into(),
             diff::shown(&args, file.text.as_bytes(), new.as_bytes())?.into(),
         );
     }
+
     if changes.is_empty() {
         return Found::as_wanted("No changes needed to be made");
     }
+
     Found::differs(StateResult::new("Changes would be made", changes.clone()), move |host| {
         file.write_with(host, &new, ownership.permissions(host)?)?;
         Ok(StateResult::new("Changes were made", changes))
@@ -52,6 +56,7 @@ fn edited(args: &Args, text: &str) -> Result<String, FunctionError> {
     })?;
     let content = args.get("content").map(python::text).or((mode == "delete").then(String::new));
     let content = content.ok_or_else(|| ArgumentError(format!("the mode {mode} needs content")))?;
+
     let lines = text.split_inclusive('\n').map(Into::into).collect();
     let ends_open = !text.is_empty() && !text.ends_with('\n');
     let mut edit = Edit { lines, content, indents: args.flag("indent", true)?, ends_open };
@@ -64,6 +69,7 @@ fn edited(args: &Args, text: &str) -> Result<String, FunctionError> {
         ("insert" | "ensure", _) => edit.place(args, mode == "ensure")?,
         _ => edit.change_match(args, mode == "delete")?,
     }
+
     Ok(edit.into_text(text))
 }
 
@@ -109,6 +115,7 @@ impl Edit {
                 ));
             }
         };
+
         self.lines.insert(at, self.indented_as(model));
         Ok(())
     }
@@ -152,6 +159,7 @@ impl Edit {
         let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) else {
             return Ok(Vec::new());
         };
+
         let regex = Regex::with_flags(&pattern, &["S".into()])?;
         let mut found = Vec::new();
         for (at, line) in self.lines.iter().enumerate() {
@@ -179,6 +187,7 @@ impl Edit {
         if !self.indents || self.lines.is_empty() {
             return self.content.clone();
         }
+
         let model = self.lines.get(model).map_or("", String::as_str);
         model
             .chars()

@@ -28,12 +28,14 @@ pub(super) fn prepend(host: &Host, args: &Args) -> Looked {
         Ok(chunks) => chunks,
         Err(failure) => return file.without_source(failure),
     };
+
     let more = if args.flag("header", false)? {
         let header: String = chunks.iter().map(|chunk| python::whole_lines(chunk)).collect();
         if python::whole_lines(&file.text).starts_with(&header) { String::new() } else { header }
     } else {
         lacking(args, &file.text, chunks)?
     };
+
     let new = format!("{more}{}", file.text);
     file.wanted(
         new,
@@ -65,10 +67,12 @@ fn lacking(args: &Args, text: &str, chunks: Vec<String>) -> Result<String, Funct
             text.contains(&chunk)
                 || Regex::multiline(&chunk).map_or(Ok(false), |regex| regex.is_in(text))?
         };
+
         if !is_there {
             lines += &python::whole_lines(&chunk);
         }
     }
+
     Ok(lines)
 }
 
@@ -97,12 +101,14 @@ pub(super) fn comment(host: &Host, args: &Args) -> Looked {
         let is_active = !line.trim_start().starts_with(sign) && active.begins(line)?;
         new.extend([if is_active { sign } else { "" }, line]);
     }
+
     if new == file.text && !pattern.behind(&(Regex::escape(sign) + indent))?.is_in(&new)? {
         if args.flag("ignore_missing", false)? {
             return Found::as_wanted("Pattern not found and ignore_missing set to True");
         }
         return pattern.not_found();
     }
+
     file.with_backup(Backup::BesideFile)?.wanted(
         new,
         "Pattern already commented",
@@ -113,6 +119,7 @@ pub(super) fn comment(host: &Host, args: &Args) -> Looked {
 pub(super) fn uncomment(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let pattern = CommentPattern::read(args)?;
+
     let Some(file) = TextFile::read(host, args, &name)? else { return text::not_found(&name) };
     let commented = pattern.behind(&format!("{}\\s*", Regex::escape(&pattern.sign)))?;
     let mut new = String::new();
@@ -123,9 +130,11 @@ pub(super) fn uncomment(host: &Host, args: &Args) -> Looked {
             line
         };
     }
+
     if new == file.text && !pattern.behind("^[ \t]*")?.is_in(&new)? {
         return pattern.not_found();
     }
+
     file.with_backup(Backup::BesideFile)?.wanted(
         new,
         "Pattern already uncommented",

@@ -38,10 +38,12 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if !has_source {
         return file.compare(host, Content::inline(host, args)?);
     }
+
     let origin = Origin::choose(host, args)?;
     if let Some(complaint) = origin.lacking(host) {
         return Found::lacking(complaint);
     }
+
     if origin.is_remote() {
         let checksum = origin.checksum(host)?.filter(|_| args.filled("template").is_none());
         let Some(old) = host.open(&file.path)? else {
@@ -51,6 +53,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
                 file.compare(host, Some(content))?.act(host)
             });
         };
+
         if checksum
             .map_or(Ok(false), |checksum| checksum.matches(old))
             .map_err(cannot("read", &file.name))?
@@ -62,6 +65,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             origin.fetch(host)?.open()?.metadata().map_err(cannot("look at", &origin.url))?;
         file.ownership.mode = origin.mode(host)?.or(Permissions::of(&source).mode);
     }
+
     let content = Content::of_source(host, args, &origin, &file.name)?;
     file.compare(host, Some(content))
 }
@@ -112,6 +116,7 @@ impl Managed {
     fn compare(self, host: &Host, content: Option<Content>) -> Looked {
         let name = &self.name;
         let args = &self.args;
+
         let Some(found) = &self.found else { return self.create(host, content) };
         let mut changes = Map::new();
         let mut is_ignored = false;
@@ -123,8 +128,10 @@ impl Managed {
             changes.insert("diff".into(), diff::shown(args, &old, &new)?.into());
             is_ignored = diff::is_ignored(args, &old, &new)?;
         }
+
         changes.extend(self.ownership.changes(host, found));
         changes.extend(attributes::changes(host, args, &self.path)?);
+
         if changes.is_empty() {
             let state = if content.is_some() {
                 "is in the correct state"
@@ -133,6 +140,7 @@ impl Managed {
             };
             return Found::as_wanted(format!("File {name} {state}"));
         }
+
         let content = content.filter(|_| changes.contains_key("diff"));
         let skip_req = is_ignored && changes.len() == 1;
         let report = StateResult {
@@ -147,6 +155,7 @@ impl Managed {
     fn create(self, host: &Host, content: Option<Content>) -> Looked {
         let name = &self.name;
         let args = &self.args;
+
         let mut foretold = json!({"newfile": name});
         let mut comment = format!("File {name} updated");
         let mut changes = json!({"diff": "New file"});
@@ -162,12 +171,14 @@ impl Managed {
             }
             Some(_) => {}
         }
+
         // Salt reports how the file differs from the private one that it begins with.
         let private = Permissions::own().or(Permissions::mode(0o600));
         let mode = self.ownership.mode.or(args.filled("source").map(|_| 0o666 & !host.umask()));
         for (key, value) in self.ownership.with_mode(mode).changes_from(host, private) {
             changes[key] = value;
         }
+
         Found::differs(self.foretold(foretold), move |host| {
             self.act(host, content.or(Some(Content::Bytes(Vec::new()))))?;
             Ok(StateResult::new(comment, changes))
@@ -183,6 +194,7 @@ impl Managed {
                 host.set_permissions(path, permissions)
             });
         };
+
         if host.link(path).is_some()
             && let Ok(Some(behind)) = host.metadata(path)
             && behind.is_file()
@@ -193,6 +205,7 @@ impl Managed {
             permissions = permissions
                 .or(Permissions { mode: behind.mode.map(|mode| mode & 0o777), ..behind });
         }
+
         self.check(host, &content, permissions)?;
         ensure_parent(
             host,
@@ -201,6 +214,7 @@ impl Managed {
             &self.ownership.of_parents(args)?,
             "Parent directory not present",
         )?;
+
         self.back_up(host)?;
         attributes::around(host, args, path, || {
             host.replace(path, &mut content.open()?, permissions)
@@ -224,6 +238,7 @@ impl Managed {
                 .args
                 .filled_text("tmp_dir")?
                 .map_or_else(std::env::temp_dir, |dir| host.path(dir));
+
             let suffix = self.args.text("tmp_ext")?.unwrap_or_default();
             let mut content = content.open()?;
             let reader = host.with_login(Program::default()).runas.and_then(|user| host.uid(&user));
@@ -235,6 +250,7 @@ impl Managed {
                     Ok(copy)
                 },
             );
+
             let copy = copy.map_err(cannot("write a copy for check_cmd to", dir))?;
             let line = format!("{} \"$1\"", command.trim_end());
             let shell = host.grain("shell").unwrap_or("/bin/sh");
@@ -244,6 +260,7 @@ impl Managed {
                 shell,
                 &copy.path().to_string_lossy(),
             ]))?;
+
             if ran.retcode != 0 {
                 let said: String = [ran.stdout, ran.stderr]
                     .iter()
@@ -253,6 +270,7 @@ impl Managed {
                 return Err(FunctionError::Failed(format!("check_cmd execution failed{said}")));
             }
         }
+
         Ok(())
     }
 
@@ -263,6 +281,7 @@ impl Managed {
         let Some(found) = self.found.as_ref().filter(|found| is_asked && found.is_file()) else {
             return Ok(());
         };
+
         let now = i64::try_from(host.context.clock.wall_unix_micros()).unwrap_or_default();
         let now = jiff::Timestamp::from_microsecond(now)
             .unwrap_or_default()

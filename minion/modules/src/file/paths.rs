@@ -21,6 +21,7 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     if found.is_dir() && host.resolve(&name) == Path::new("/") {
         return Err(FunctionError::Failed("Refusing to make \"/\" absent".into()));
     }
+
     let kind = if found.is_dir() { "Directory" } else { "File" };
     let changes = json!({"removed": name});
     Found::differs(
@@ -62,6 +63,7 @@ pub(super) fn touch(host: &Host, args: &Args) -> Looked {
             StateResult::new(format!("Updated times on file {name}"), json!({"touched": name}))
         }
     };
+
     Found::differs(
         StateResult::new(format!("File {name} is set to be touched"), report.changes.clone()),
         move |host| {
@@ -70,6 +72,7 @@ pub(super) fn touch(host: &Host, args: &Args) -> Looked {
                 ensure_parent(host, &args, &path, &Ownership::default(), &no_parent(&path))?;
                 host.replace(&path, &mut io::empty(), Permissions::default())?;
             }
+
             let [last_access, last_modification] = times.map(|time| Timespec {
                 tv_sec: time.unwrap_or(0),
                 tv_nsec: time.map_or(UTIME_NOW, |_| 0),
@@ -94,8 +97,10 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
     if let Some(comment) = occupied(host, &args, &name)? {
         return Found::as_wanted(comment);
     }
+
     let from = host.follow(&source)?;
     check_apart(host, &from, name.as_ref())?;
+
     let mode = Permissions::of(&found).mode;
     let owner = if args.flag("preserve", false)? {
         Ownership {
@@ -106,6 +111,7 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
     } else {
         Ownership::read(&args)?.with_mode(ownership::mode(&args, "mode")?).completed(host)
     };
+
     let changes = json!({&name: source});
     Found::differs(
         StateResult::new(
@@ -115,6 +121,7 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
         move |host| {
             let to = Path::new(&name);
             let permissions = owner.permissions(host)?;
+
             ensure_parent(
                 host,
                 &args,
@@ -122,6 +129,7 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
                 &owner.with_mode(owner.mode.or(mode)).of_parents(&args)?,
                 &no_parent(to),
             )?;
+
             build_beside(host, to, |unfinished| copy_tree(host, &from, unfinished, permissions))?;
             Ok(StateResult::new(format!("Copied \"{source}\" to \"{name}\""), changes))
         },
@@ -140,6 +148,7 @@ pub(super) fn rename(host: &Host, args: &Args) -> Looked {
     if let Some(comment) = occupied(host, &args, &name)? {
         return Found::as_wanted(comment);
     }
+
     check_movable(host, source.as_ref(), name.as_ref())?;
     let changes = json!({&name: source});
     Found::differs(
@@ -155,6 +164,7 @@ pub(super) fn rename(host: &Host, args: &Args) -> Looked {
                 &Ownership::default(),
                 &no_parent(name.as_ref()),
             )?;
+
             move_over(host, &args, source.as_ref(), name.as_ref())?;
             Ok(StateResult::new(format!("Moved \"{source}\" to \"{name}\""), changes))
         },
@@ -179,6 +189,7 @@ pub(super) fn check_apart(host: &Host, from: &Path, to: &Path) -> Result<(), Fun
         Some((parent, name)) => host.resolve(parent).join(name),
         None => host.resolve(path),
     });
+
     if a.starts_with(&b) || b.starts_with(&a) {
         return Err(FunctionError::Failed(format!(
             "{} and {} lie within each other: choose another place",
@@ -199,6 +210,7 @@ pub(super) fn copy_tree(
 ) -> Result<(), FunctionError> {
     let Some(found) = host.symlink_metadata(from)? else { return Ok(()) };
     let own = permissions.or(Permissions::of(&found));
+
     if let Some(target) = host.link(from) {
         host.symlink(to, &target)?;
     } else if found.is_dir() {
@@ -214,6 +226,7 @@ pub(super) fn copy_tree(
             permissions.over(Permissions::of(&found)),
         );
     }
+
     host.set_permissions(to, own)
 }
 
@@ -227,6 +240,7 @@ pub(super) fn move_over(
 ) -> Result<(), FunctionError> {
     check_movable(host, from, to)?;
     let may_copy = !args.flag("disallow_copy_and_unlink", false)?;
+
     // What a rename cannot replace steps aside, and is removed only when its successor is in place.
     let aside = to.with_added_extension("saltern-old~");
     let is_in_the_way =
@@ -243,9 +257,11 @@ pub(super) fn move_over(
         }
         if may_copy && error.kind() == ErrorKind::CrossesDevices { Ok(false) } else { Err(error) }
     })?;
+
     if is_moved {
         return if is_in_the_way { host.remove(aside) } else { Ok(()) };
     }
+
     build_beside(host, to, |unfinished| {
         let copy =
             Program::new("cp").args(["-aT", "--"]).path_arg("", host.path(from), Access::Entry);
@@ -288,12 +304,14 @@ pub(super) fn backup_place(
         ))
         .into());
     }
+
     let place = Path::new(name).with_file_name(&given);
     if host.symlink_metadata(&place)?.is_some() && !args.flag("force", false)? {
         return Err(FunctionError::Failed(format!(
             "File exists where the backup target {given} should go: set force"
         )));
     }
+
     Ok(Some(place))
 }
 

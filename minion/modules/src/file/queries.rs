@@ -100,6 +100,7 @@ pub(super) fn path(host: &Host, args: &Args) -> Result<String, FunctionError> {
 /// The letter of `find -type` and Salt's word for what a file is.
 pub(super) fn kind(found: &Metadata) -> (char, &'static str) {
     use rustix::fs::FileType;
+
     match FileType::from_raw_mode(found.mode()) {
         FileType::Directory => ('d', "dir"),
         FileType::Symlink => ('l', "link"),
@@ -119,6 +120,7 @@ fn stats(host: &Host, args: &Args) -> Result<Value, FunctionError> {
         .symlink_metadata(&target)?
         .or(host.symlink_metadata(&path)?)
         .ok_or_else(|| not_found(&path))?;
+
     let time = |seconds: i64, nanos: i64| seconds as f64 + nanos as f64 / 1e9;
     let mut stats = json!({
         "inode": found.ino(),
@@ -134,9 +136,11 @@ fn stats(host: &Host, args: &Args) -> Result<Value, FunctionError> {
         "type": kind(&found).1,
         "target": target.to_string_lossy(),
     });
+
     if args.filled("hash_type").is_some() {
         stats["sum"] = hash(host, args, "hash_type")?.into();
     }
+
     Ok(stats)
 }
 
@@ -227,6 +231,7 @@ fn readlink(host: &Host, args: &Args) -> Outcomes {
 
 fn grep(host: &Host, args: &Args) -> Outcomes {
     let options = args.rest_texts()?;
+
     // No option that names another file.
     crate::args::check_options(
         &options,

@@ -72,11 +72,13 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         }
         items.insert(dir.clone(), Item::Directory);
     }
+
     let mut strays = Vec::new();
     if args.flag("clean", false)? {
         let kept = items.keys().cloned().chain(required(host, args, &dir)?).collect();
         strays = clean::strays(host, args, &dir, kept)?;
     }
+
     let mut changes = Map::new();
     let mut differing = Items::new();
     for (path, item) in items {
@@ -88,9 +90,11 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
                 found @ (Found::Differs(_) | Found::Unknown(_)) => found.foretell().changes,
             }
         };
+
         changes.insert(path.display().to_string(), foretold);
         differing.insert(path, item);
     }
+
     if !strays.is_empty() {
         changes
             .insert("removed".into(), strays.iter().map(|path| path.to_string_lossy()).collect());
@@ -98,6 +102,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     if changes.is_empty() {
         return Found::as_wanted(format!("The directory {name} is in the correct state"));
     }
+
     let args = args.clone();
     Found::differs(
         StateResult::new(format!("The directory {name} is set to be updated"), changes),
@@ -126,6 +131,7 @@ fn act(
         }
         changes.insert(path.display().to_string(), item.look(host, args, path)?.act(host)?.changes);
     }
+
     if !strays.is_empty() {
         strays.iter().try_for_each(|path| host.remove_below(dir, path))?;
         changes
@@ -170,6 +176,7 @@ fn items(host: &Host, args: &Args, dir: &Path) -> Result<Items, FunctionError> {
             break;
         }
     }
+
     items.ok_or_else(|| {
         FunctionError::Failed(format!(
             "Recurse failed: the tree has no directory {}",
@@ -191,6 +198,7 @@ fn add(
     let keeps_links = args.flag("keep_symlinks", false)?;
     let keeps_empty = args.flag("include_empty", false)?;
     entries.sort();
+
     for entry in entries {
         let path = dir.join(&entry.path);
         let is_chosen = entry.path.matches('/').count() <= depth_max
@@ -203,6 +211,7 @@ fn add(
         if !is_chosen || is_taken {
             continue;
         }
+
         match entry.link.filter(|_| keeps_links) {
             Some(target) => items.extend([(path, Item::Link { target })]),
             None if entry.is_dir => items.extend(keeps_empty.then_some((path, Item::Directory))),
@@ -212,6 +221,7 @@ fn add(
             }
         }
     }
+
     Ok(())
 }
 
@@ -234,5 +244,6 @@ pub(super) fn required(
         }
         kept.push(path);
     }
+
     Ok(kept)
 }

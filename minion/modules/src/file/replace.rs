@@ -15,6 +15,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         .map(python::text)
         .ok_or_else(|| ArgumentError("repl is missing".into()))?;
     let if_not_found = args.at_most_one(&["append_if_not_found", "prepend_if_not_found"])?;
+
     let Some(file) = TextFile::read(host, args, &name)? else {
         return if args.flag("ignore_if_missing", false)? {
             Found::as_wanted(UNCHANGED)
@@ -22,6 +23,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             text::not_found(&name)
         };
     };
+
     let line = args.get("not_found_content").map_or_else(|| replacement.clone(), python::text);
     let new = if pattern.is_in(&file.text)? {
         let replacement = if args.flag("backslash_literal", false)? {
@@ -43,6 +45,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             Some(_) => format!("{line}\n{}", file.text),
         }
     };
+
     file.with_backup(Backup::Linked)?.wanted(new, UNCHANGED, "Changes were made")
 }
 

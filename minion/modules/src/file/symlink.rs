@@ -9,6 +9,7 @@ use std::path::Path;
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let target = args.required_text("target")?;
+
     let found = host.symlink_metadata(&name)?;
     let link = found.as_ref().filter(|found| found.is_symlink());
     let mut owner = Ownership::read(args)?.with_mode(ownership::mode(args, "mode")?);
@@ -18,6 +19,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         owner.user.get_or_insert_with(|| host.user_name(link.uid()));
         owner.group.get_or_insert_with(|| host.group_name(link.gid()));
     }
+
     let owner = owner.completed(host);
     let is_right = host
         .link(&name)
@@ -28,6 +30,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         if owner.changes(host, link).is_empty() {
             return Found::as_wanted(format!("Symlink {name} is present and owned by {shown}"));
         }
+
         let changes = json!({"ownership": shown});
         let foretold = StateResult::new(
             format!("The ownership of symlink {name} would be changed to {shown}"),
@@ -38,6 +41,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             Ok(StateResult::new(format!("Set ownership of symlink {name} to {shown}"), changes))
         });
     }
+
     let is_dir = found.as_ref().is_some_and(|found| found.is_dir());
     let mut backup = None;
     if found.is_some() && link.is_none() {
@@ -52,6 +56,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             )));
         }
     }
+
     let foretold = match link {
         Some(_) => StateResult::new(
             format!("Link {name} target is set to be changed to {target}"),
@@ -62,6 +67,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             json!({"new": name}),
         ),
     };
+
     let args = args.clone();
     Found::differs(foretold, move |host| {
         let path = Path::new(&name);
@@ -70,6 +76,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
             Some(backup) => paths::move_over(host, &args, path, &backup)?,
             None => ensure_parent(host, &args, path, &owner, &paths::no_parent(path))?,
         }
+
         host.symlink(path, target.as_ref())?;
         host.set_permissions(path, permissions)?;
         Ok(StateResult::new(

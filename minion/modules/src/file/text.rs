@@ -93,6 +93,7 @@ impl TextFile {
         if self.bytes.is_some() || is_of_tree || matches!(failure, FunctionError::Arguments(_)) {
             return Err(failure);
         }
+
         let changes = json!({"new": self.name});
         let foretold = StateResult::new(
             format!("File {} is set to be created. {failure}", self.name),
@@ -126,8 +127,10 @@ impl TextFile {
         else {
             return Ok(());
         };
+
         let ended =
             |path: &Path| PathBuf::from(OsString::from_iter([path.as_os_str(), ending.as_ref()]));
+
         let name = Path::new(&self.name);
         let kept = Permissions::of(&found);
         let (beside, permissions, link) = match backup {
@@ -136,6 +139,7 @@ impl TextFile {
             Backup::BesideName => (name, kept, None),
             Backup::Linked => (path, Permissions::own().over(kept), host.link(name)),
         };
+
         host.replace(&ended(beside), &mut old.as_slice(), permissions)?;
         link.map_or(Ok(()), |target| host.symlink(&ended(name), &ended(&target)))
     }

@@ -35,6 +35,7 @@ fn lacking(host: &Host, args: &Args) -> Result<Option<String>, FunctionError> {
 pub(super) fn set(host: &Host, args: &Args) -> Looked {
     let key = word(args, "name")?.unwrap_or_default();
     let (git, file) = scope(host, args, "repo")?;
+
     let new: Vec<String> = match (args.get("value"), args.filled("multivar")) {
         (Some(value), None) => vec![python::text(value)],
         (None, Some(list)) if list.is_array() => {
@@ -43,14 +44,17 @@ pub(super) fn set(host: &Host, args: &Args) -> Looked {
         (None, Some(text)) => python::text(text).split(',').map(Into::into).collect(),
         _ => return Err(ArgumentError("it needs either value or multivar".into()).into()),
     };
+
     if let Some(complaint) = lacking(host, args)? {
         return Found::lacking(complaint);
     }
+
     let old = items(host, &git, &[file, "--get-all", &key])?;
     let shown = new.join("', '");
     if old == new {
         return Found::as_wanted(format!("'{key}' is already set to '{shown}'"));
     }
+
     let changes = json!({&key: {"old": (!old.is_empty()).then_some(old), "new": new}});
     Found::differs(
         StateResult::new(format!("'{key}' would be set to '{shown}'"), changes.clone()),
@@ -68,6 +72,7 @@ pub(super) fn set(host: &Host, args: &Args) -> Looked {
                     ],
                 )?;
             }
+
             Ok(StateResult::new(format!("'{key}' was set to '{shown}'"), changes))
         },
     )
@@ -81,6 +86,7 @@ pub(super) fn unset(host: &Host, args: &Args) -> Looked {
     if let Some(complaint) = lacking(host, args)? {
         return Found::lacking(complaint);
     }
+
     let items = items(host, &git, &[file, "--get-regexp", "--", &keys, &values])?;
     let pairs = || items.iter().map(|item| item.split_once('\n').unwrap_or((item, "")));
     let changes: Map = pairs()
@@ -94,6 +100,7 @@ pub(super) fn unset(host: &Host, args: &Args) -> Looked {
             "A key that matches {name} has several values: set all to unset them"
         )));
     }
+
     Found::differs(
         StateResult::new(
             format!("{} key(s) would have value(s) unset", changes.len()),

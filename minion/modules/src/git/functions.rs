@@ -169,6 +169,7 @@ fn run(
     for argument in arguments {
         program = program.args(word(args, argument)?);
     }
+
     host.run(&Program {
         merges_output: true,
         output_bytes_max: host.context.output_bytes_max,
@@ -187,6 +188,7 @@ fn clone(host: &HostMut, args: &Args) -> Outcomes {
         args,
         "bo bare mirror branch origin depth single-branch recursive recurse-submodules",
     )?;
+
     host.run(&git.anywhere(&["clone"]).args(options).args(word(args, "url")?).path_arg(
         "",
         dir,

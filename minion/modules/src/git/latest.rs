@@ -51,6 +51,7 @@ pub(super) fn latest(host: &Host, args: &Args) -> Looked {
             ArgumentError(format!("Salt has dropped the parameter {name}: {remedy}")).into()
         );
     }
+
     let mut repository = Repository::read(host, args)?;
     if let Some(complaint) = super::lacking(host, args)? {
         return Found::lacking(complaint);
@@ -61,8 +62,10 @@ pub(super) fn latest(host: &Host, args: &Args) -> Looked {
     if repository.lacks_checkout(host)? {
         return repository.finish_clone(latest);
     }
+
     repository.ask_remote(host)?;
     let old = repository.snapshot(host)?;
+
     let wanted = repository.wanted(&old)?;
     let changes = old.changes(&wanted);
     let target = repository.target.clone();
@@ -74,6 +77,7 @@ pub(super) fn latest(host: &Host, args: &Args) -> Looked {
         };
         return Found::as_wanted(format!("Repository {target} is up-to-date{note}"));
     }
+
     Found::differs(
         StateResult::new(format!("Repository {target} would be updated"), changes),
         move |host| {
@@ -104,11 +108,13 @@ pub(super) fn cloned(host: &Host, args: &Args) -> Looked {
     if repository.lacks_checkout(host)? {
         return repository.finish_clone(cloned);
     }
+
     let Repository { git, target, branch, .. } = repository;
     let old = git.branch(host)?;
     let Some(new) = branch.filter(|new| Some(new) != old.as_ref()) else {
         return Found::as_wanted(format!("Repository already exists at {target}"));
     };
+
     let changes = json!({"branch": {"old": old, "new": new}});
     Found::differs(
         StateResult::new(format!("Branch would be changed to '{new}'"), changes.clone()),
@@ -129,12 +135,14 @@ impl Snapshot {
                 it.upstream.clone(),
             ]
         };
+
         let differs = [
             self.url != new.url,
             self.commit != new.commit,
             self.branch != new.branch,
             self.upstream != new.upstream,
         ];
+
         let pairs = shown(self)
             .into_iter()
             .zip(shown(new))
@@ -145,12 +153,14 @@ impl Snapshot {
             .zip(pairs);
         let mut changes: Map =
             named.zip(differs).filter_map(|(change, differs)| differs.then_some(change)).collect();
+
         let moved = || {
             new.refs
                 .iter()
                 .filter(|(name, id)| self.refs.get(*name) != Some(id))
                 .map(|(name, _)| name)
         };
+
         let gone = self.refs.keys().filter(|name| !new.refs.contains_key(*name));
         let others: [(&str, Value); 5] = [
             ("new_tags", moved().filter_map(|name| name.strip_prefix("refs/tags/")).collect()),
@@ -159,12 +169,14 @@ impl Snapshot {
             ("forced update", (self.is_dirty && !new.is_dirty).into()),
             ("submodules", (self.has_stale_submodules && !new.has_stale_submodules).into()),
         ];
+
         changes.extend(
             others
                 .into_iter()
                 .filter(|(_, value)| crate::python::is_true(value))
                 .map(|(key, value)| (key.into(), value)),
         );
+
         changes
     }
 }
@@ -178,6 +190,7 @@ impl Repository {
         if is_bare && rev != "HEAD" {
             return Err(ArgumentError("rev is not compatible with mirror and bare".into()).into());
         }
+
         args.choice("force_reset", &["true", "false", "remote-changes"])?;
         let remote = word(args, "remote")?.unwrap_or_else(|| "origin".into());
         let branch = word(args, "branch")?;
@@ -223,6 +236,7 @@ impl Repository {
         {
             return Ok(false);
         }
+
         if host.children(&self.target)?.len() > 1
             && self.args.flag("force_reset", false) != Ok(true)
         {
@@ -231,6 +245,7 @@ impl Repository {
                  or remove the clone"
             )));
         }
+
         Ok(true)
     }
 
@@ -312,6 +327,7 @@ impl Repository {
         let tracked = |part| {
             branch.as_ref().map_or(Ok(None), |branch| config(format!("branch.{branch}.{part}")))
         };
+
         let upstream = tracked("remote")?.zip(tracked("merge")?);
         let commit = git.commit(host, "HEAD")?;
         let has_files = !self.is_bare && commit.is_some();
@@ -342,20 +358,24 @@ impl Repository {
         if self.args.flag("sync_tags", true)? && !self.is_bare {
             new.refs.clear();
         }
+
         new.refs.extend(self.followed(self.refs.clone())?);
         let Some(commit) = self.commit()?.filter(|_| !self.is_bare) else { return Ok(new) };
         new.branch = self.branch.clone().or(new.branch);
+
         if old.commit.is_some()
             && new.branch == old.branch
             && !self.args.flag("update_head", true)?
         {
             return Ok(new);
         }
+
         new.commit = new.commit.filter(|has| has.starts_with(&commit)).or(Some(commit));
         if self.rev != "HEAD" && new.branch.is_some() {
             let is_branch = self.refs.contains_key(&format!("refs/heads/{}", self.rev));
             new.upstream = is_branch.then(|| format!("{}/{}", self.remote, self.rev));
         }
+
         new.is_dirty &= self.args.flag("force_reset", false) != Ok(true);
         Ok(new)
     }
@@ -374,6 +394,7 @@ impl Repository {
             }
             changes["forced clone"] = true.into();
         }
+
         let mut clone = self.git.anywhere(&["clone", "--origin", &self.remote]);
         clone = clone
             .args(self.is_bare.then_some("--bare"))
@@ -383,6 +404,7 @@ impl Repository {
                 .arg(format!("--depth={depth}"))
                 .args((self.rev != "HEAD").then(|| format!("--branch={}", self.rev)));
         }
+
         Found::differs(
             StateResult::new(
                 format!("Repository {url} would be cloned to {target}"),
@@ -392,6 +414,7 @@ impl Repository {
                 self.ask_remote(host)?;
                 contents.iter().try_for_each(|path| host.remove(path))?;
                 host.run(&clone.args([&self.url, &self.git.dir]))?.checked()?;
+
                 // A new clone has nothing to lose.
                 self.args = self.args.with("force_reset", true);
                 let fresh = Snapshot { commit: None, ..self.snapshot(host)? };
@@ -411,8 +434,10 @@ impl Repository {
                 &["remote", if old.url.is_some() { "set-url" } else { "add" }, remote, &self.url],
             )?;
         }
+
         let branches = self.pattern("refspec_branch");
         let tags = self.pattern("refspec_tag");
+
         let place =
             if self.is_bare { "refs/heads".into() } else { format!("refs/remotes/{remote}") };
         let is_forced = self.args.flag("force_fetch", false)? || self.args.flag("mirror", false)?;
@@ -424,6 +449,7 @@ impl Repository {
                 .is_none()
                 .then(|| format!("refs/heads/{branches}:{place}/{branches}")),
         );
+
         let fetch =
             fetch.args(self.follows_tags()?.then(|| format!("+refs/tags/{tags}:refs/tags/{tags}")));
         let ran = host.run(&fetch.args(self.named_ref()))?;
@@ -433,6 +459,7 @@ impl Repository {
                 ran.stderr
             )));
         }
+
         ran.checked()?;
         old.refs
             .keys()
@@ -449,6 +476,7 @@ impl Repository {
     ) -> Result<bool, FunctionError> {
         let git = &self.git;
         let Some(commit) = new.commit.as_ref().filter(|_| !self.is_bare) else { return Ok(false) };
+
         let commit = git.commit(host, commit)?.ok_or_else(|| self.no_revision())?;
         let switch = new.branch.as_ref().filter(|_| new.branch != old.branch);
         let mut is_forced = false;
@@ -465,6 +493,7 @@ impl Repository {
             let loses_commits = orphans_head || base.map(is_ancestor).transpose()? == Some(None);
             self.check_losses(loses_commits, old.is_dirty, switch.is_some())?;
             is_forced = loses_commits || old.is_dirty;
+
             let is_hard = is_forced || old.commit.is_none() && self.may_reset();
             match switch {
                 Some(branch) => git.run(
@@ -475,6 +504,7 @@ impl Repository {
                 None => git.run(host, &["merge", "--ff-only", &commit])?,
             }
         }
+
         if let Some(branch) = new
             .branch
             .as_ref()
@@ -489,9 +519,11 @@ impl Repository {
                 git.run(host, &["branch", "--unset-upstream"])?;
             }
         }
+
         if self.args.flag("submodules", false)? {
             git.run(host, &["submodule", "update", "--init", "--recursive"])?;
         }
+
         Ok(is_forced)
     }
 
@@ -516,6 +548,7 @@ impl Repository {
         } else {
             return Ok(());
         };
+
         Err(FunctionError::Failed(format!(
             "The update of {} would discard {lost}: set {remedy} to allow that",
             self.target

@@ -39,6 +39,7 @@ impl Git {
             .env("GIT_TERMINAL_PROMPT", "0")
             .env("GIT_OPTIONAL_LOCKS", "0")
             .env("GIT_EDITOR", "true");
+
         if let Some(user) = args.filled_text("https_user")? {
             let server = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
             let server = server.ok_or_else(|| {
@@ -49,6 +50,7 @@ impl Git {
                 program.args(["-c", "credential.helper=", "-c", &helper]).env("HTTPS_USER", user);
             program = program.env("HTTPS_PASS", args.text("https_pass")?.unwrap_or_default());
         }
+
         let mut keys = Vec::new();
         let mut ssh = String::from("ssh -o BatchMode=yes -o IdentitiesOnly=yes");
         for (number, identity) in args.texts("identity")?.into_iter().enumerate() {
@@ -58,6 +60,7 @@ impl Git {
             } else {
                 host.path(absolute(host, &Args::default().with("identity", identity), "identity")?)
             };
+
             program = program.uses([&path], Access::ByName);
             ssh += &format!(" -i \"$IDENTITY_{number}\"");
             program = program

@@ -73,6 +73,7 @@ fn kernel(facts: &mut Map) {
     facts.insert("kernel".into(), json!(text(uname.sysname())));
     facts.insert("kernelrelease".into(), json!(text(uname.release())));
     facts.insert("kernelversion".into(), json!(text(uname.version())));
+
     let machine = text(uname.machine());
     facts.insert(
         "osarch".into(),
@@ -123,6 +124,7 @@ fn operating_system(facts: &mut Map) {
     if text.is_empty() {
         text = text_of("/usr/lib/os-release");
     }
+
     let field = |name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
         line.unwrap_or_default().trim_matches(['"', '\'']).to_owned()
@@ -138,6 +140,7 @@ fn operating_system(facts: &mut Map) {
     if let Ok(number) = major.parse::<u32>() {
         facts.insert("osmajorrelease".into(), json!(number));
     }
+
     facts.insert("osfinger".into(), json!(format!("{os}-{major}")));
     facts.insert("osrelease".into(), json!(release));
     facts.insert("os".into(), json!(os));
@@ -145,6 +148,7 @@ fn operating_system(facts: &mut Map) {
     if !machine_id.trim().is_empty() {
         facts.insert("machine_id".into(), json!(machine_id.trim()));
     }
+
     let init = text_of("/proc/1/comm");
     facts.insert("init".into(), json!(init.trim()));
 }
@@ -177,6 +181,7 @@ fn network(facts: &mut Map) {
     let mut v4 = Vec::new();
     let mut v6 = Vec::new();
     let mut by_name = Map::new();
+
     let mut v4_by_name = Map::new();
     let mut v6_by_name = Map::new();
     let mut hardware = Map::new();
@@ -194,6 +199,7 @@ fn network(facts: &mut Map) {
         v4.extend(own_v4);
         v6.extend(own_v6);
     }
+
     v4.sort();
     v6.sort();
     facts.insert("ipv4".into(), json!(v4));
@@ -209,6 +215,7 @@ fn fqdn(host: &str) -> String {
     if host.contains('.') {
         return host.to_owned();
     }
+
     let hosts = text_of("/etc/hosts");
     let full =
         hosts.lines().map(|line| line.split('#').next().unwrap_or_default()).find_map(|line| {
@@ -262,6 +269,7 @@ mod tests {
         ] {
             assert!(facts.contains_key(key), "{key} is missing");
         }
+
         assert_eq!(facts["kernel"], json!("Linux"));
         assert!(facts["mem_total"].as_u64().is_some_and(|mebibytes| mebibytes > 0));
         assert!(facts["ipv4"].as_array().is_some_and(|list| list.contains(&json!("127.0.0.1"))));

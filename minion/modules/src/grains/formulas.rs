@@ -38,6 +38,7 @@ pub(super) fn add(facts: &mut Map) {
         .lines()
         .find(|row| row.split(':').nth(2) == Some(&gid))
         .and_then(|row| row.split(':').next());
+
     let more = [
         ("dns", resolver(&text_of("/etc/resolv.conf"))),
         ("fqdn_ip4", json!(v4)),
@@ -48,6 +49,7 @@ pub(super) fn add(facts: &mut Map) {
         ("shell", json!(std::env::var("SHELL").unwrap_or_else(|_| "/bin/sh".into()))),
         ("virtual", json!(virtualization())),
     ];
+
     facts.extend(more.map(|(name, value)| (name.into(), value)));
     let python = std::fs::canonicalize("/usr/bin/python3").unwrap_or_default();
     if let Some((_, version)) = python.to_string_lossy().rsplit_once("python") {
@@ -62,12 +64,14 @@ fn release(facts: &mut Map) {
     for (name, same) in [("id", "os"), ("codename", "oscodename"), ("release", "osrelease")] {
         facts.insert(format!("lsb_distrib_{name}"), facts[same].clone());
     }
+
     let point_release = text_of("/etc/debian_version");
     if os == "Debian" && point_release.starts_with(&format!("{release}.")) {
         release = point_release.trim().into();
     } else if os == "Ubuntu" {
         facts["osfinger"] = json!(format!("Ubuntu-{release}"));
     }
+
     // The architecture as the package manager calls it.
     facts["osarch"] = match (facts["os_family"] == "Debian", facts["cpuarch"].as_str()) {
         (false, _) => facts["cpuarch"].clone(),
@@ -76,6 +80,7 @@ fn release(facts: &mut Map) {
         (true, Some("ppc64le")) => json!("ppc64el"),
         (true, _) => facts["osarch"].clone(),
     };
+
     facts.insert("osrelease_info".into(), numbers(&release));
     facts["osrelease"] = json!(release);
 }
@@ -92,6 +97,7 @@ fn resolver(configuration: &str) -> Value {
             .flat_map(str::split_whitespace)
             .collect()
     };
+
     let (v6, v4): (Vec<&str>, Vec<&str>) =
         values("nameserver").into_iter().partition(|address| address.contains(':'));
     json!({
@@ -107,6 +113,7 @@ fn virtualization() -> &'static str {
     {
         return "container";
     }
+
     let firmware =
         text_of("/sys/class/dmi/id/sys_vendor") + &text_of("/sys/class/dmi/id/product_name");
     match HYPERVISORS.iter().find(|(word, _)| firmware.contains(word)) {

@@ -20,6 +20,7 @@ fn lookup<'a>(grains: &'a Map, key: &str, delimiter: &str) -> Option<&'a Value> 
     if let Some(found) = grains.get(key) {
         return Some(found);
     }
+
     let mut parts = key.split(delimiter);
     let mut at = grains.get(parts.next()?)?;
     for part in parts {

@@ -50,12 +50,14 @@ impl Document {
                 section.lines.push(Line { key: None, text: line.into() });
             }
         }
+
         sections.push(section);
         for Section { lines, .. } in &mut sections {
             let is_filled = |line: &Line| line.key.is_some() || !line.text.trim().is_empty();
             lines.truncate(lines.iter().rposition(is_filled).map_or(0, |last| last + 1));
             lines.drain(..lines.iter().position(is_filled).unwrap_or(0));
         }
+
         Self { sections, separator: separator.into() }
     }
 
@@ -82,6 +84,7 @@ impl Document {
         else {
             return;
         };
+
         let is_commented = |line: &Line| {
             line.key.is_none()
                 && option(line.text.trim_start_matches('#'), &self.separator)
@@ -117,11 +120,13 @@ impl Document {
                     "\n",
                 ]);
             }
+
             for line in &section.lines {
                 text.extend(line.key.iter().flat_map(|key| [key, space, &self.separator, space]));
                 text.extend([&line.text, "\n"]);
             }
         }
+
         text
     }
 }

@@ -55,6 +55,7 @@ fn look(
     if changes.is_empty() {
         return Found::as_wanted("No anomaly detected");
     }
+
     let text = document.text(args.flag("no_spaces", false)?);
     Found::differs(StateResult::new("Changes would take effect", changes.clone()), move |host| {
         file.write(host, &text)?;
@@ -72,6 +73,7 @@ fn options_present(document: &mut Document, args: &Args) -> Result<Map, Function
     {
         changes.insert(name, json!({"before": before, "after": null}));
     }
+
     for (name, options) in
         sections.iter().filter_map(|(name, options)| Some((name, options.as_object()?)))
     {
@@ -83,6 +85,7 @@ fn options_present(document: &mut Document, args: &Args) -> Result<Map, Function
             changes.insert(name.clone(), changed.into());
         }
     }
+
     Ok(changes)
 }
 
@@ -98,6 +101,7 @@ fn set_options(
         document.remove(section, key);
         changes.insert(key.clone(), json!({"before": before, "after": null}));
     }
+
     for (key, value) in wanted {
         let before = old.get(key).and_then(Value::as_str);
         let after = document::as_written(&python::text(value));
@@ -111,6 +115,7 @@ fn set_options(
             changes.insert(key.clone(), json!({"before": before, "after": after}));
         }
     }
+
     Ok(changes)
 }
 
@@ -121,6 +126,7 @@ fn options_absent(document: &mut Document, args: &Args) -> Result<Map, FunctionE
         keys.iter().for_each(|key| document.remove(section, key));
         removed
     };
+
     let mut changes = Map::new();
     for (name, keys) in args.mapping("sections")? {
         let listed = keys.as_array().map(|keys| keys.iter().map(python::text).collect());
@@ -131,6 +137,7 @@ fn options_absent(document: &mut Document, args: &Args) -> Result<Map, FunctionE
             None => changes.extend(remove("", vec![name])),
         }
     }
+
     Ok(changes)
 }
 

@@ -64,9 +64,11 @@ fn look(host: &Host, args: &Args, compare: Compare) -> Looked {
             Err(failure) => return Found::or_lacking(Err(failure)),
         }
     }
+
     if needed.is_empty() {
         return Found::as_wanted(format!("iptables already has what {name} asks for"));
     }
+
     Found::to_be("iptables", "changed", json!({name: needed}), move |host| {
         declarations.iter().try_for_each(|args| act(host, args, compare))?;
         declarations.iter().try_for_each(|args| save(host, args))
@@ -171,6 +173,7 @@ impl<'a> Filter<'a> {
             let pattern = Regex::new(&python::text(pattern))?;
             text = file_of(text.lines().filter(|line| pattern.is_in(line) != Ok(true)));
         }
+
         let is_saved = essence(&self.host.read_config(&file)?).eq(essence(&text));
         Ok((!is_saved).then(|| (file.into(), file_of(text.lines()))))
     }
@@ -210,12 +213,14 @@ fn insert(filter: &Filter<'_>) -> Commands {
         .args
         .integer("position")?
         .ok_or_else(|| ArgumentError("position is missing".into()))?;
+
     let position = match usize::try_from(position) {
         Ok(position) => position,
         Err(_) => (filter.count(&["-A", &filter.chain("chain")?])? + 1)
             .saturating_add_signed(position)
             .max(1),
     };
+
     let mut command = filter.rule("--insert")?;
     command.insert(2, position.to_string());
     unless(filter.has_rule()?, command)

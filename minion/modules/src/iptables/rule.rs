@@ -27,12 +27,14 @@ pub(super) fn words(args: &Args) -> Result<Vec<String>, ArgumentError> {
     if matches != ["policy"] {
         rule.take("proto", None, "-p")?;
     }
+
     matches.iter().for_each(|module| rule.load(module));
     rule.take("name_", None, "--name")?;
     for set in args.list("match-set") {
         rule.words.extend(["-m".into(), "set".into()]);
         rule.add("--match-set", set)?;
     }
+
     rule.take("connstate", Some("state"), "--state")?;
     rule.take("dport", None, "--dport")?;
     rule.take("sport", None, "--sport")?;
@@ -42,14 +44,17 @@ pub(super) fn words(args: &Args) -> Result<Vec<String>, ArgumentError> {
     if args.filled("set").is_some() {
         rule.take("set", None, "--match-set")?;
     }
+
     // Options of matches may stand behind the target; those of the target have to.
     ["target", "jump", "j"].iter().try_for_each(|name| rule.take(name, None, "--jump"))?;
     for (name, value) in std::mem::take(&mut rule.left) {
         rule.add(&format!("{}{name}", if name.len() == 1 { "-" } else { "--" }), &value)?;
     }
+
     if rule.words.is_empty() {
         return Err(ArgumentError("the rule is empty: name at least its jump".into()));
     }
+
     Ok(rule.words)
 }
 
@@ -77,6 +82,7 @@ impl Rule {
             self.words.extend([option.into(), python::text(value).trim_matches('"').into()]);
             return Ok(());
         }
+
         let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
         let items: Vec<String> = items
             .iter()

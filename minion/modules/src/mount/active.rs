@@ -41,6 +41,7 @@ impl Active {
         if ran.retcode == 1 && ran.stderr.is_empty() {
             return Ok(None);
         }
+
         let listed: Value = ran.checked()?.parse().map_err(cannot("understand", "findmnt"))?;
         Ok(listed["filesystems"].as_array().and_then(|rows| rows.last()).cloned().map(Self))
     }
@@ -63,6 +64,7 @@ impl Active {
                 return Ok(true);
             }
         }
+
         if let Some((tag, wanted)) = tag(device) {
             return Ok(self.0[tag]
                 .as_str()
@@ -73,6 +75,7 @@ impl Active {
             let device = device.split_once('#').map_or(device, |(_, device)| device);
             return Ok(device.trim_end_matches('/') == source.trim_end_matches('/'));
         }
+
         let path = host.resolve(device);
         let block = source.trim_start_matches("/dev/");
         let image = host.read_text(format!("/sys/block/{block}/loop/backing_file"))?;
@@ -81,6 +84,7 @@ impl Active {
         {
             return Ok(true);
         }
+
         let both = host.metadata(device)?.zip(host.metadata(name)?);
         Ok(both
             .is_some_and(|(bound, point)| (bound.dev(), bound.ino()) == (point.dev(), point.ino())))
@@ -98,6 +102,7 @@ impl Active {
         for more in ["extra_mount_invisible_options", "extra_mount_invisible_keys", "hidden_opts"] {
             invisible.extend(args.items(more)?);
         }
+
         let by_fstype = args.mapping("extra_mount_ignore_fs_keys")?;
         invisible.extend(
             by_fstype
@@ -107,11 +112,13 @@ impl Active {
                 .flatten()
                 .map(python::text),
         );
+
         invisible.extend((entry.fstype == "ramfs").then(|| "size".into()));
         let is_visible = |option: &&String| {
             !option.to_lowercase().starts_with("x-")
                 && !invisible.iter().any(|it| it == *option || it == key(option))
         };
+
         let translations = args.mapping("extra_mount_translate_options")?;
         let is_in_force = |option: &String| match translations.get(option) {
             Some(shown) => self.has(host, &python::text(shown)),
@@ -119,6 +126,7 @@ impl Active {
             None if option.ends_with('%') => former.contains(option),
             None => self.has(host, option),
         };
+
         let coming = entry.options.iter().filter(|option| !is_in_force(option));
         let going = former.iter().filter(|old| {
             is_in_force(old) && !entry.options.iter().any(|new| key(new) == key(old))

@@ -62,6 +62,7 @@ impl Entry {
             is_updated |= differs;
             if differs { self.line() } else { line.into() }
         }));
+
         Ok(if is_there {
             is_updated.then_some((new, "update"))
         } else {
@@ -81,6 +82,7 @@ impl Entry {
                 .into(),
             ];
         }
+
         let unknown =
             |name| ArgumentError(format!("match_on takes {}, not {name}", FIELDS.join(", ")));
         names

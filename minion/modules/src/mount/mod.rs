@@ -64,6 +64,7 @@ fn mounted(host: &Host, args: &Args) -> Looked {
     let entry = wanted(host, args)?;
     let (config, fstab) = read_fstab(host, args)?;
     let name = &entry.name;
+
     let persists = args.flag("persist", true)?;
     let mut steps = Steps::default();
     let mut changes = json!({});
@@ -76,6 +77,7 @@ fn mounted(host: &Host, args: &Args) -> Looked {
                 ));
                 changes["mkmnt"] = json!(name);
             }
+
             if args.flag("mount", true)? {
                 steps.programs = vec![mount(host, args, &entry, "")?];
                 changes["mount"] = json!(true);
@@ -89,6 +91,7 @@ fn mounted(host: &Host, args: &Args) -> Looked {
                     entry.device
                 ));
             }
+
             steps.programs = vec![umount(host, args, name)?, mount(host, args, &entry, "")?];
             changes = json!({"umount": format!("Forced unmount because it was {}", active.source()), "mount": true});
         }
@@ -104,6 +107,7 @@ fn mounted(host: &Host, args: &Args) -> Looked {
             }
         }
     }
+
     if let Some((text, how)) = entry.kept_in(&fstab, args)?.filter(|_| persists) {
         steps.fstab = Some((config, text));
         changes["persist"] = json!(how);
@@ -111,6 +115,7 @@ fn mounted(host: &Host, args: &Args) -> Looked {
     if changes == json!({}) {
         return Found::as_wanted(format!("Mount point {name} is in the correct state"));
     }
+
     let verb = if steps.programs.is_empty() { "configured" } else { "mounted" };
     Found::to_be(name, verb, changes, |host| steps.take(host))
 }
@@ -135,6 +140,7 @@ fn unmounted(host: &Host, args: &Args) -> Looked {
         steps.programs = vec![umount(host, args, &name)?];
         changes["umount"] = json!(true);
     }
+
     let (config, fstab) = read_fstab(host, args)?;
     let is_meant = |entry: Entry| {
         entry.is_at(&name) && device.as_ref().is_none_or(|device| *device == entry.device)
@@ -147,6 +153,7 @@ fn unmounted(host: &Host, args: &Args) -> Looked {
     if changes == json!({}) {
         return Found::as_wanted("Target was already unmounted");
     }
+
     Found::to_be(&name, "unmounted", changes, |host| steps.take(host))
 }
 
@@ -198,6 +205,7 @@ fn mount(
         &entry.device,
         &entry.name,
     ]);
+
     let mount =
         mount.uses(Some(&entry.device).filter(|device| active::is_path(device)), Access::ByName);
     Ok(mount.uses([&entry.name], Access::ByName).runas(args.filled_line("user")?))

@@ -39,6 +39,7 @@ impl Client {
             }
             Ok(host.tree().option(&format!("mysql.{name}"))?.as_ref().map(python::text))
         };
+
         let mut options = setting("default_file")?
             .map(|file| host.read_config(file))
             .transpose()?
@@ -46,12 +47,14 @@ impl Client {
         if let Some(group) = setting("default_group")? {
             options = options.replace(&format!("[{group}]"), "[client]");
         }
+
         let mut client = Self(options + "\n[client]\n");
         for (name, option) in CONNECTION {
             if let Some(value) = setting(name)? {
                 client = client.with(option, &value)?;
             }
         }
+
         Ok(client)
     }
 
@@ -65,14 +68,17 @@ impl Client {
     pub(super) fn ask(&self, host: &Host, sql: &str) -> Result<String, FunctionError> {
         let mut file = tempfile::tempfile().map_err(cannot("write to", std::env::temp_dir()))?;
         file.write_all(self.0.as_bytes()).map_err(cannot("write to", std::env::temp_dir()))?;
+
         let program = host
             .tool(if host.has_tool("mariadb") { "mariadb" } else { "mysql" })
             .arg(format!("--defaults-file=/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()))
             .args(OPTIONS.split(' '))
             // Some modes give quotes and backslashes another meaning.
             .stdin(format!("SET sql_mode = '', sql_quote_show_create = 1;\n{sql};\n"));
+
         // Not as the state's `runas`: the file is the minion's.
         let ran = host.wait(process::run(&host.context, &program))?;
+
         // The client repeats a statement that fails, and the server the place of a mistake: either
         // may hold a password.
         let error =

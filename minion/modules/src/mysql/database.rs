@@ -10,6 +10,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let client = Client::new(host, args)?;
     let subject = format!("Database {name}");
     let row = find(host, &client, &name)?.unwrap_or_default();
+
     let plain = |name: &str| name.to_lowercase().replace("utf8mb3", "utf8");
     let mut changes = json!({});
     let mut sql = format!("DATABASE {}", identifier(&name));
@@ -20,6 +21,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
             changes[argument] = json!({"before": row[argument], "now": wanted});
         }
     }
+
     if row.is_null() {
         return client.change(
             &subject,
@@ -28,26 +30,31 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
             format!("CREATE {sql}"),
         );
     }
+
     if changes == json!({}) {
         return Found::as_wanted(format!("{subject} is already present"));
     }
+
     client.change(&subject, "updated", changes, format!("ALTER {sql}"))
 }
 
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     let name = line("name", &args.required_text("name")?)?;
     let client = Client::new(host, args)?;
+
     if name.eq_ignore_ascii_case("mysql") {
         return Err(saltern_host::ArgumentError(
             "the database mysql holds the server's users, and stays".into(),
         )
         .into());
     }
+
     if find(host, &client, &name)?.is_none() {
         return Found::as_wanted(format!(
             "Database {name} is not present, so it cannot be removed"
         ));
     }
+
     let sql = format!("DROP DATABASE {}", identifier(&name));
     client.change(&format!("Database {name}"), "removed", json!({name: "Absent"}), sql)
 }

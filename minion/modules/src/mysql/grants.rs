@@ -38,6 +38,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let Some(user) = grant.account.find(host, &grant.client)? else {
         return Found::lacking(format!("User {} does not exist", grant.account));
     };
+
     let held = grant.held(host)?;
     let tls = required_tls(args, &user)?;
     let mut sql =
@@ -48,9 +49,11 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         }
         sql.extend(grant.statements("GRANT", "TO", grant.named.iter()));
     }
+
     if sql.is_empty() {
         return Found::as_wanted(format!("{} is already present", grant.subject));
     }
+
     grant.client.change(
         &grant.subject,
         "added",
@@ -72,12 +75,14 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
         "FROM",
         grant.named.iter().filter(|privilege| covers(&held, privilege)),
     );
+
     if sql.is_empty() {
         return Found::as_wanted(format!(
             "{} is not present, so it cannot be revoked",
             grant.subject
         ));
     }
+
     grant.client.change(
         &grant.subject,
         "revoked",
@@ -110,6 +115,7 @@ impl Grant {
                 held.extend(rest.contains(" WITH GRANT OPTION").then(|| GRANT_OPTION.into()));
             }
         }
+
         // MySQL 8 spells out all privileges on `*.*`.
         if self.named.contains(ALL) && held.contains("SUPER") {
             let known = self.client.ask(host, "SHOW PRIVILEGES")?.to_uppercase();
@@ -120,6 +126,7 @@ impl Grant {
                 held.insert(ALL.into());
             }
         }
+
         Ok(held)
     }
 
@@ -153,6 +160,7 @@ fn privileges(list: &str) -> Result<Privileges, ArgumentError> {
         in_columns = letter == '(' || in_columns && letter != ')';
         letter == ',' && !in_columns
     };
+
     for item in list.split(separates) {
         let (name, columns) = item.split_once('(').unwrap_or((item, ""));
         let name = word(
@@ -163,10 +171,12 @@ fn privileges(list: &str) -> Result<Privileges, ArgumentError> {
         if name.split(' ').any(|part| part == "ON") {
             return Err(ArgumentError(format!("grant takes privileges only, not {name}")));
         }
+
         let name = SYNONYMS
             .iter()
             .find(|(synonym, _)| *synonym == name)
             .map_or(name.as_str(), |(_, name)| name);
+
         for column in columns
             .split(',')
             .map(|column| column.trim().trim_matches([' ', '`', ')']).to_lowercase())
@@ -178,6 +188,7 @@ fn privileges(list: &str) -> Result<Privileges, ArgumentError> {
             });
         }
     }
+
     privileges.remove("USAGE");
     Ok(privileges)
 }
@@ -193,6 +204,7 @@ fn object(given: &str, escapes: bool) -> Result<String, ArgumentError> {
         _ if escapes => identifier(name),
         _ => identifier(&name.trim_matches('`').replace("``", "`").replace("%%", "%")),
     };
+
     let (kind, database) =
         match database.split_once(' ').filter(|_| !escapes && !database.starts_with('`')) {
             Some((kind, database)) => {
@@ -200,6 +212,7 @@ fn object(given: &str, escapes: bool) -> Result<String, ArgumentError> {
             }
             None => (String::new(), database),
         };
+
     let database =
         if escapes && table == "*" { database.replace('_', r"\_") } else { database.into() };
     Ok(format!("{kind}{}.{}", quoted(&database), quoted(table)))
@@ -225,8 +238,10 @@ fn required_tls(args: &Args, user: &Value) -> Result<Option<String>, ArgumentErr
                 )));
             }
         };
+
         clauses.push(clause);
         holds &= has;
     }
+
     Ok((!holds).then(|| clauses.join(" AND ")))
 }

@@ -65,6 +65,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         Credential::Hash(hash) => format!("AS {}", literal(hash)),
         Credential::Password(password) => format!("BY {}", literal(password)),
     };
+
     let sql = format!("USER {} IDENTIFIED WITH {} {clause}", account.sql(), identifier(&plugin));
     let subject = format!("User {account}");
     let Some(row) = account.find(host, &client)? else {
@@ -75,6 +76,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
             format!("CREATE {sql}"),
         );
     };
+
     let holds = match &credential {
         _ if row["plugin"] != plugin => false,
         Credential::Hash(hash) => row["hash"] == hex::encode_upper(hash),
@@ -86,9 +88,11 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
             user.ask(host, "SELECT CURRENT_USER()") == Ok(account.to_string())
         }
     };
+
     if holds {
         return Found::as_wanted(format!("{subject} is already present"));
     }
+
     client.change(
         &format!("Password for user {account}"),
         "changed",
@@ -111,10 +115,12 @@ fn wanted(
             Credential::Hash(String::new()),
         ));
     }
+
     let plugin = match args.filled_line("auth_plugin")? {
         Some(plugin) if !is_mariadb()? => plugin,
         _ => NATIVE.into(),
     };
+
     let credential = match (args.filled_line("password")?, args.filled_line("password_hash")?) {
         (Some(password), _) if plugin != NATIVE => Credential::Password(password),
         (Some(password), _) => Credential::Hash(format!(
@@ -130,6 +136,7 @@ fn wanted(
             .into());
         }
     };
+
     Ok((plugin, credential))
 }
 

@@ -50,6 +50,7 @@ fn reader(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
     else {
         return Ok(pip);
     };
+
     let program = if host.is_file(&bin_env) {
         Path::new(&bin_env).into()
     } else {
@@ -60,6 +61,7 @@ fn reader(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
             "bin_env has to be an absolute path that exists, not {bin_env}"
         ))
     };
+
     let mut owners = BTreeSet::new();
     let mut is_open = false;
     for part in program.ancestors().chain(host.resolve(&program).ancestors()) {
@@ -71,11 +73,13 @@ fn reader(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
             && (found.mode() & 0o002 != 0 || (found.uid() == 0 && found.mode() & 0o020 != 0));
         owners.extend(Some(found.uid()).filter(|uid| *uid != 0));
     }
+
     if is_open || owners.len() > 1 {
         return Err(FunctionError::Failed(format!(
             "More than one user can put code into {bin_env}: ask its pip by cmd.run"
         )));
     }
+
     Ok(match owners.first() {
         Some(owner) => Pip { program: pip.program.runas(Some(owner.to_string())), ..pip },
         None => pip,

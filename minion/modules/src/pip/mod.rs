@@ -65,20 +65,25 @@ impl Pip {
                 }
             }
         };
+
         for (name, variable) in VARIABLES.into_iter().filter(|(name, _)| args.get(name).is_some()) {
             program = program.env(variable, args.items(name)?.join(" "));
         }
+
         for (name, value) in args.texts_by_name("env_vars")? {
             program = program.env(name, value);
         }
+
         for name in PATHS.split_whitespace() {
             program = program.uses(args.texts(name)?, Access::ByName);
         }
+
         program = program.uses(args.items("requirements")?, Access::ByName);
         if args.filled("cwd").is_some() {
             // `python -m pip` looks for pip in the working directory first.
             program = program.uses(["pip"], Access::Execute);
         }
+
         let program = program
             .args(["--disable-pip-version-check", "--no-input"])
             .args(args.texts("global_options")?);

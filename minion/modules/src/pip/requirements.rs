@@ -71,6 +71,7 @@ impl Request {
             .split(' ')
             .filter(|name| args.filled(name).is_some())
             .try_for_each(|name| args.refuse(name, "pip has dropped that option"))?;
+
         let mut options = args.options(OPTIONS)?;
         options.extend(
             [args.switches(SWITCHES)?, args.switches(REPLACING)?]
@@ -78,6 +79,7 @@ impl Request {
                 .into_iter()
                 .map(Into::into),
         );
+
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), Into::into);
         for extra in args.list("extra_args") {
             match extra.as_object() {
@@ -86,6 +88,7 @@ impl Request {
                 None => options.push(text(extra)),
             }
         }
+
         Ok(Self { pip, specifiers, options, args: args.clone() })
     }
 
@@ -102,22 +105,26 @@ impl Request {
     /// What installing would bring; `None` if only installing can tell.
     pub(super) fn foresee(&self, host: &Host) -> Result<Option<Vec<String>>, FunctionError> {
         let names = self.names()?;
+
         // An earlier state may still bring pip, the environment or the user.
         let Ok(installed) = self.pip.installed(host) else { return Ok(Some(names)) };
         let is_met = |specifier: &String| match specifier.split_once("==") {
             Some((name, version)) => version_of(&installed, name) == Some(version.trim()),
             None => version_of(&installed, specifier).is_some(),
         };
+
         if names == self.specifiers
             && names.iter().all(is_met)
             && (names.is_empty() || self.args.switches(REPLACING)?.is_empty())
         {
             return Ok(Some(Vec::new()));
         }
+
         // Even a dry run would check an editable package out.
         if self.args.get("editable").is_some() {
             return Ok(None);
         }
+
         let (dry_run, _files) =
             self.program(host, self.pip.command("install --dry-run --quiet --report=-"))?;
         let Ok(report) = host.output(&dry_run) else { return Ok(None) };
@@ -185,6 +192,7 @@ pub(crate) fn files(host: &Host, args: &Args) -> Result<(Vec<String>, TempDir), 
         };
         options.push(format!("--requirement={}", path.display()));
     }
+
     let owner = args.filled_line("user")?.and_then(|user| host.uid(&user));
     std::os::unix::fs::chown(&dir, owner, None).map_err(&failed)?;
     Ok((options, dir))
@@ -205,6 +213,7 @@ fn copy(host: &Host, first: &str, saltenv: &str, dir: &Path) -> Result<PathBuf, 
             inside
                 .try_for_each(|path| std::fs::set_permissions(path, Permissions::from_mode(0o755)))
         };
+
         write().map_err(cannot("write", &copy))?;
         for line in String::from_utf8_lossy(&content).lines() {
             let named = ["--requirement", "--constraint", "-r", "-c"]
@@ -219,6 +228,7 @@ fn copy(host: &Host, first: &str, saltenv: &str, dir: &Path) -> Result<PathBuf, 
             );
         }
     }
+
     Ok(dir.join(first))
 }
 

@@ -53,6 +53,7 @@ fn installed(host: &Host, args: &Args) -> Looked {
     } else {
         Vec::new()
     };
+
     let act = move |host: &HostMut| {
         let [came, _] = request.install(host)?;
         let came = if came.is_empty() { forced } else { came };
@@ -61,6 +62,7 @@ fn installed(host: &Host, args: &Args) -> Looked {
             changes(&came),
         ))
     };
+
     match foreseen {
         Some(coming) if coming.is_empty() => Found::as_wanted(UNCHANGED),
         Some(coming) => {
@@ -84,6 +86,7 @@ fn removed(host: &Host, args: &Args) -> Looked {
     if version_of(&Pip::of(host, &args)?.installed(host)?, &name).is_none() {
         return Found::as_wanted("Package is not installed.");
     }
+
     let changes = json!({&name: "Removed"});
     Found::differs(
         StateResult::new(format!("Package {name} is set to be removed"), changes.clone()),

@@ -30,12 +30,14 @@ fn managed(host: &Host, args: &Args) -> Looked {
     if !name.starts_with('/') {
         return Err(ArgumentError(format!("the environment {name} needs an absolute path")).into());
     }
+
     let python = format!("{name}/bin/python");
     let request = Request::new(
         Pip::new(host, Some(python.clone()), args)?,
         specifiers(args, "pip_pkgs")?,
         args,
     )?;
+
     // The script comes last: without it, a run was killed halfway.
     let exists = host.is_file(&python) && host.is_file(format!("{name}/bin/activate"));
     let clears = exists && args.flag("clear", false)?;
@@ -46,6 +48,7 @@ fn managed(host: &Host, args: &Args) -> Looked {
     } else {
         Some(request.names()?)
     };
+
     let (verb, done) = match (exists, clears) {
         (false, _) => ("created", "Created new virtualenv"),
         (true, true) => ("cleared", "Cleared existing virtualenv"),
@@ -54,10 +57,12 @@ fn managed(host: &Host, args: &Args) -> Looked {
         }
         (true, false) => ("updated", "virtualenv exists"),
     };
+
     let foretold = StateResult::new(
         format!("Virtualenv {name} is set to be {verb}"),
         json!({"packages": {"new": foreseen}}),
     );
+
     let version = Program::new(python).arg("--version").runas(args.filled_line("user")?);
     let act = move |host: &HostMut| {
         let mut changes = json!({});
@@ -65,6 +70,7 @@ fn managed(host: &Host, args: &Args) -> Looked {
             host.run(&creation)?.checked()?;
             changes["new"] = json!(host.output(&version)?);
         }
+
         match installs.then(|| request.install(host)) {
             Some(Err(failure)) => {
                 return Ok(StateResult::new(format!("{done}\n{failure}"), changes).failed());
@@ -74,8 +80,10 @@ fn managed(host: &Host, args: &Args) -> Looked {
             }
             Some(Ok(_)) | None => {}
         }
+
         Ok(StateResult::new(done, changes))
     };
+
     if foreseen.is_some() { Found::differs(foretold, act) } else { Found::unknown(foretold, act) }
 }
 
@@ -84,6 +92,7 @@ fn creation(host: &Host, dir: &str, clears: bool, args: &Args) -> Result<Program
         Some(named) => (!matches!(named.as_str(), "venv" | "pyvenv")).then(|| Program::new(named)),
         None => host.has_tool("virtualenv").then(|| host.tool("virtualenv")),
     };
+
     let program =
         match virtualenv {
             Some(virtualenv) => virtualenv
@@ -97,6 +106,7 @@ fn creation(host: &Host, dir: &str, clears: bool, args: &Args) -> Result<Program
                 .map_or_else(|| host.tool("python3"), Program::new)
                 .args(["-m", "venv"]),
         };
+
     Ok(program
         .args(args.switches(&[("system_site_packages", "--system-site-packages")])?)
         .args(args.options(&[("prompt", "--prompt")])?)

@@ -55,9 +55,11 @@ impl Provider for Apt {
             if selection == "hold" {
                 inventory.held.insert(name.into());
             }
+
             inventory.half_unpacked.extend(
                 ((selection, status) == ("install", "half-installed")).then(|| name.into()),
             );
+
             let list = match status {
                 "not-installed" => continue,
                 "config-files" => &mut inventory.residual,
@@ -69,8 +71,10 @@ impl Provider for Apt {
                 }
                 _ => &mut inventory.unfinished,
             };
+
             list.insert(name.into(), version.into());
         }
+
         Ok(inventory)
     }
 
@@ -81,8 +85,10 @@ impl Provider for Apt {
         if (0..args.integer("cache_valid_time")?.unwrap_or(0)).contains(&age_s) {
             return Ok(Map::new().into());
         }
+
         let update =
             host.tool("apt-get -q update").args(args.switches(&[("failhard", "--error-on=any")])?);
+
         let index = |line: &str| {
             let (verb, index) = line.split_once(' ')?;
             let fetched = match verb.split_once(':')?.0 {
@@ -93,6 +99,7 @@ impl Provider for Apt {
             };
             Some((index.split(" [").next()?.to_owned(), fetched))
         };
+
         Ok(when_unlocked(host, &update, args)?.checked()?.lines().filter_map(index).collect())
     }
 
@@ -118,6 +125,7 @@ impl Provider for Apt {
                 _ => {}
             }
         }
+
         Ok(offers.into_iter().filter(|(_, offer)| offer.candidate != "(none)").collect())
     }
 
@@ -193,6 +201,7 @@ impl Provider for Apt {
             ))?
             .checked()?;
         }
+
         let is_pinned = items.iter().any(|item| !matches!(item, Item::Named(_)));
         let install = installer(host, args)?
             .args(again.then_some("--reinstall"))
@@ -269,20 +278,24 @@ fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), Fun
             variables.iter().fold(unattended, |program, (name, value)| program.env(name, value));
         host.change(|| when_unlocked(host, &program, args))
     };
+
     let is_interrupted = || {
         Ok::<_, FunctionError>(
             !inventory(host)?.unfinished.is_empty()
                 || !host.children("/var/lib/dpkg/updates")?.is_empty(),
         )
     };
+
     if is_interrupted()? {
         // A dpkg that is still at work looks the same: this waits for it.
         run(host.tool("apt-get -q check"))?;
     }
+
     if is_interrupted()? {
         // Exit codes do not count here: the transaction reports what is still broken, or removes
         // it.
         run(host.tool("dpkg --force-confold --force-confdef --configure --pending"))?;
+
         let mend = installer(host, &Args::default())?.args([
             "--fix-broken",
             "--no-remove",
@@ -291,7 +304,9 @@ fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), Fun
         ]);
         run(mend.args(&inventory(host)?.half_unpacked))?;
     }
+
     let ran = run(transaction.arg("-oDPkg::Use-Pty=false"))?;
+
     // apt explains unmet dependencies on its standard output.
     Ran { stderr: format!("{}\n{}", ran.stdout, ran.stderr), ..ran }.checked().map(drop)
 }
@@ -308,12 +323,14 @@ fn when_unlocked(host: &Host, program: &Program, args: &Args) -> Result<Ran, Fun
         else {
             return Ok(ran);
         };
+
         if waited_s == timeout_s {
             return Err(FunctionError::Failed(format!(
                 "The package manager is still locked after {timeout_s} s ({holder}): \
                  run again when that process has ended, or raise lock_timeout"
             )));
         }
+
         host.sleep(Duration::from_secs(1))?;
         waited_s += 1;
     }

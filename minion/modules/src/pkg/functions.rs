@@ -71,6 +71,7 @@ fn version(host: &Host, args: &Args) -> Outcomes {
             answers.insert(name.clone(), json!(version_of(&inventory.installed, name)));
         }
     }
+
     if names.concat().contains('*') {
         Ok(Value::Object(answers).into())
     } else {
@@ -151,6 +152,7 @@ fn file_list(host: &Host, args: &Args) -> Outcomes {
 fn install(host: &HostMut, args: &Args) -> Outcomes {
     let mut wanted = Wanted::read(host, args)?;
     let inventory = inventory(host)?;
+
     // By hand, installing what is there upgrades it.
     for package in
         wanted.iter_mut().filter(|package| inventory.installed.contains_key(&package.name))
@@ -159,7 +161,9 @@ fn install(host: &HostMut, args: &Args) -> Outcomes {
             package.version = Version::Latest;
         }
     }
+
     refresh_if(host, args, false)?;
+
     // As in Salt, only the state objects to a virtual name.
     let args = &args.clone().with("resolve_capabilities", true);
     transaction(host, || Installation::plan(host, &wanted, args)?.carry_out(host, args))
@@ -192,6 +196,7 @@ fn hold(host: &HostMut, args: &Args, held: bool) -> Outcomes {
     let names = names(&Wanted::read(host, args)?);
     let before = inventory(host)?;
     provider(host)?.hold(host, &names, held)?;
+
     let answer = |name: &String| {
         let (changes, state) = match (before.held.contains(name), held) {
             (false, true) => (hold_change(held), "now being held"),

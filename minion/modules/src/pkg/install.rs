@@ -38,6 +38,7 @@ impl Installation {
                 plan.present.push(package.clone());
             }
         }
+
         Ok(plan)
     }
 
@@ -53,6 +54,7 @@ impl Installation {
             if packages.is_empty() {
                 continue;
             }
+
             let links = tempfile::tempdir().map_err(cannot("write to", std::env::temp_dir()))?;
             let item = |package| item(host, package, &mut self.files, links.path(), args);
             let items: Vec<Item> = packages.iter().map(item).collect::<Result<_, _>>()?;
@@ -64,9 +66,11 @@ impl Installation {
             }
             installed?;
         }
+
         if args.flag("downloadonly", args.flag("download_only", false)?)? {
             return Ok(());
         }
+
         for package in [&self.missing[..], &self.again].concat() {
             let altered = altered(host, &package.name, args)?.join(", ");
             if !self.is_installed(host, &package, args)? || !altered.is_empty() {
@@ -83,6 +87,7 @@ impl Installation {
                 return Err(FunctionError::Failed(message.trim_end().into()));
             }
         }
+
         Ok(())
     }
 
@@ -103,6 +108,7 @@ impl Installation {
                 is_provided && offers(host, std::slice::from_ref(name), args)?.is_empty();
             return Ok(is_virtual || args.flag("only_upgrade", false)?);
         };
+
         let scheme = provider.scheme();
         let or_newer = args.flag("allow_updates", false)?;
         Ok(match version {
@@ -178,6 +184,7 @@ fn item(
             let scheme = provider.scheme();
             let fitting =
                 || versions.iter().filter(|version| constraint.allows(scheme, version, false));
+
             // The candidate goes first, because it honours pins.
             let best = fitting().find(|version| **version == candidate);
             let best =
@@ -206,6 +213,7 @@ fn altered(host: &Host, name: &str, args: &Args) -> Result<Vec<String>, Function
     if args.filled("pkg_verify").is_none() || !inventory(host)?.installed.contains_key(name) {
         return Ok(Vec::new());
     }
+
     let types = args
         .list("pkg_verify")
         .iter()

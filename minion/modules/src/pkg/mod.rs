@@ -98,12 +98,14 @@ fn removable(host: &Host, args: &Args, purge: bool) -> Result<Vec<String>, Funct
             found.push(name);
             continue;
         };
+
         // Of several kernels, only those go that were meant.
         let meant = have.split(',').filter(|version| constraint.allows(scheme, version, false));
         found.extend(meant.map(|version| {
             if version == have { name.clone() } else { format!("{name}-{version}") }
         }));
     }
+
     found.sort();
     Ok(found)
 }
@@ -115,6 +117,7 @@ fn observe(
 ) -> Result<(Map, Result<(), FunctionError>), FunctionError> {
     let before = inventory(host)?;
     let outcome = work();
+
     let after = inventory(host)?;
     let mut changes = difference(&before.installed, &after.installed);
     for (old, new) in [(&before.residual, &after.residual), (&before.unfinished, &after.unfinished)]

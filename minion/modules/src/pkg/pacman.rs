@@ -31,6 +31,7 @@ impl Provider for Pacman {
                 _ => {}
             }
         }
+
         Ok(inventory)
     }
 
@@ -112,6 +113,7 @@ impl Provider for Pacman {
                 .tool("pacman --noconfirm --sync")
                 .args(args.switches(&[("sysupgrade", "--sysupgrade")])?),
         };
+
         let pacman = pacman.args(args.switches(&[("downloadonly", "--downloadonly")])?);
         let install = pacman
             .args((!again).then_some("--needed"))

@@ -71,6 +71,7 @@ fn installed(host: &Host, args: &Args) -> Looked {
     if wanted.is_empty() {
         return Found::as_wanted("No packages to install provided");
     }
+
     let is_refreshed = refresh_for(host, &wanted, args)?;
     let mut plan = Installation::plan(host, &wanted, args)?;
     let inventory = inventory(host)?;
@@ -89,6 +90,7 @@ fn installed(host: &Host, args: &Args) -> Looked {
         let versions = if is_pinned { " and are at the desired version" } else { "" };
         return Found::as_wanted(format!("All specified packages are already installed{versions}"));
     }
+
     let held = hold == Some(true);
     let comment = |verb: &str| {
         sentences(&[
@@ -101,8 +103,10 @@ fn installed(host: &Host, args: &Args) -> Looked {
             ("were already installed", listed(&plan.present)),
         ])
     };
+
     let mut foretold: Map = toggled.iter().map(|name| (name.clone(), hold_change(held))).collect();
     foretold.extend(foretell(host, &plan)?);
+
     let args = args.clone();
     let done = comment("were");
     Found::differs(StateResult::new(comment("would be"), foretold.clone()), move |host| {
@@ -113,6 +117,7 @@ fn installed(host: &Host, args: &Args) -> Looked {
                 Ok(())
             }
         };
+
         let mut report = transaction(host, done, || {
             if plan.is_needed() && !is_refreshed {
                 refresh_once(host, &args)?;
@@ -121,12 +126,14 @@ fn installed(host: &Host, args: &Args) -> Looked {
             plan.carry_out(host, &args)?;
             toggle(held)
         })?;
+
         if let (Some(true), Value::Object(changes)) = (report.result, &mut report.changes) {
             // Holding and installing again leave the versions as they are.
             for name in names(&plan.again).iter().chain(&toggled) {
                 changes.entry(name).or_insert_with(|| foretold[name].clone());
             }
         }
+
         Ok(report)
     })
 }
@@ -137,6 +144,7 @@ fn latest(host: &Host, args: &Args) -> Looked {
     let wanted: Vec<Wanted> =
         wanted.map(|package| Wanted { version: Version::Latest, ..package }).collect();
     refresh_for(host, &wanted, args)?;
+
     let mut plan = Installation::plan(host, &wanted, args)?;
     if plan.missing.is_empty() {
         return Found::as_wanted(match &wanted[..] {
@@ -145,6 +153,7 @@ fn latest(host: &Host, args: &Args) -> Looked {
             _ => format!("All packages are up-to-date ({}).", listed(&wanted)),
         });
     }
+
     let [foretold, done] = ["would be installed/upgraded", "were successfully installed/upgraded"]
         .map(|what| {
             sentences(&[
@@ -152,6 +161,7 @@ fn latest(host: &Host, args: &Args) -> Looked {
                 ("were already up-to-date", listed(&plan.present)),
             ])
         });
+
     let args = args.clone();
     Found::differs(StateResult::new(foretold, foretell(host, &plan)?), move |host| {
         transaction(host, done, || plan.carry_out(host, &args))
@@ -168,6 +178,7 @@ fn removed(host: &Host, args: &Args, purge: bool) -> Looked {
     if names.is_empty() {
         return Found::as_wanted(absent);
     }
+
     let going = provider(host)?.removals(host, &names)?;
     let changes: Map =
         going.iter().map(|name| (name.clone(), json!({"new": verb, "old": ""}))).collect();
@@ -189,6 +200,7 @@ fn uptodate(host: &Host, args: &Args) -> Looked {
     if upgrades.is_empty() {
         return Found::as_wanted("System is already up-to-date");
     }
+
     let change =
         |name: &str, new: &str| json!({"old": version_of(&inventory.installed, name), "new": new});
     let changes: Map =

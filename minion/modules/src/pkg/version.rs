@@ -58,6 +58,7 @@ impl Scheme {
                 }
             });
         }
+
         segments.push(Segment::End);
         segments
     }
@@ -103,6 +104,7 @@ fn debian<'a>(mut left: &'a str, mut right: &'a str) -> Ordering {
         _ if byte.is_ascii_alphabetic() => i32::from(byte),
         _ => i32::from(byte) + 256,
     };
+
     let mut order = Ordering::Equal;
     while order.is_eq() && !(left.is_empty() && right.is_empty()) {
         let [one, other] = [&mut left, &mut right].map(|text| {
@@ -112,6 +114,7 @@ fn debian<'a>(mut left: &'a str, mut right: &'a str) -> Ordering {
         });
         order = one.cmp(&other);
     }
+
     order
 }
 
@@ -146,6 +149,7 @@ impl Constraint {
             let (accepts, version) = found.unwrap_or((Ordering::is_eq, text));
             Ok((accepts, word("a version", version.trim(), ".+-_:~^*")?))
         };
+
         let conditions = written
             .split(',')
             .map(str::trim)

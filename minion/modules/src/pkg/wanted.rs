@@ -28,6 +28,7 @@ impl Wanted {
     pub(super) fn read(host: &Host, args: &Args) -> Result<Vec<Self>, FunctionError> {
         args.at_most_one(&["pkgs", "sources"])?;
         let provider = provider(host)?;
+
         let is_files = args.get("sources").is_some() && args.filled("pkgs").is_none();
         let pairs = if is_files {
             args.texts_by_name("sources")?
@@ -40,6 +41,7 @@ impl Wanted {
                 .map(|name| (name.trim().into(), version.clone()))
                 .collect()
         };
+
         let wanted = |(name, version): (String, String)| {
             let version = match version.as_str() {
                 _ if is_files => Version::File(version),
@@ -50,10 +52,12 @@ impl Wanted {
                     args.optional_flag("ignore_epoch")?,
                 )?),
             };
+
             let name =
                 if args.flag("normalize", true)? { provider.normalize(host, &name) } else { &name };
             Ok(Self { name: package_name(name)?, version })
         };
+
         pairs.into_iter().map(wanted).collect()
     }
 }
@@ -63,6 +67,7 @@ impl fmt::Display for Wanted {
         let Version::Within(Constraint { written, .. }) = &self.version else {
             return out.write_str(&self.name);
         };
+
         write!(
             out,
             "{}{}{written}",

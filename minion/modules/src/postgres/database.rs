@@ -36,16 +36,19 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     for argument in ["encoding", "lc_collate", "lc_ctype"] {
         check_fixed(args, &row, argument, |name| name.to_lowercase().replace(['-', '_'], ""))?;
     }
+
     let (changes, sql) = alterations(
         &database,
         args,
         &row,
         &[("tablespace", "SET TABLESPACE", identifier), ("owner", "OWNER TO", identifier)],
     )?;
+
     let recurses = args.flag("owner_recurse", false)?;
     let Some(owner) = changes["owner"]["new"].as_str().filter(|_| recurses).map(literal) else {
         return database.alter(changes, sql);
     };
+
     let Object { psql, name, .. } = database;
     Found::to_be(
         &format!("Database {name}"),

@@ -40,6 +40,7 @@ impl<'a> Password<'a> {
         if self.is_hash() {
             return stored == self.given;
         }
+
         match scram_parameters(stored) {
             Some((iterations, salt)) => {
                 self.is_scram != Some(false) && self.scram(iterations, &salt) == stored
@@ -52,6 +53,7 @@ impl<'a> Password<'a> {
         if self.is_hash() {
             return self.given.clone();
         }
+
         // A salt has to be unique, not secret.
         let salt = Sha256::digest(format!(
             "{} {} {}",

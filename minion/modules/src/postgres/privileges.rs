@@ -36,6 +36,7 @@ impl Privileges {
         let kind = args
             .choice("object_type", &TYPES)?
             .ok_or_else(|| ArgumentError("object_type is missing".into()))?;
+
         let names = args.items("privileges")?.into_iter().map(|name| name.to_uppercase());
         let names = names
             .map(|name| word("a privilege", if name == "TEMP" { "TEMPORARY" } else { &name }, ""));
@@ -46,6 +47,7 @@ impl Privileges {
             )
             .into());
         }
+
         Ok(Self {
             psql: Psql::new(host, args)?,
             role: required(args, "name")?,
@@ -63,6 +65,7 @@ impl Privileges {
         let subject = format!("{what} of {} on the {} {}", self.role, self.kind, self.object);
         let (verb, state) =
             if self.present { ("granted", "Present") } else { ("revoked", "Absent") };
+
         let sql = self.statements(host)?;
         if sql.is_empty() {
             return Found::as_wanted(format!(
@@ -70,6 +73,7 @@ impl Privileges {
                 if self.present { "already" } else { "not" }
             ));
         }
+
         Found::to_be(&subject.clone(), verb, json!({&self.role: state}), move |host| {
             self.psql.execute(host, &format!("BEGIN; {sql} COMMIT;"))?;
             if self.statements(host)?.is_empty() {
@@ -92,6 +96,7 @@ impl Privileges {
                 self.kind, self.object
             )));
         }
+
         let on = if is_group {
             String::new()
         } else {
@@ -134,6 +139,7 @@ impl Privileges {
             self.role_oid(),
             self.grant_option
         );
+
         let wanted = if self.names.iter().any(|name| name == "ALL") {
             format!("@> ARRAY(SELECT privilege_type FROM aclexplode({default}))")
         } else {
@@ -148,18 +154,21 @@ impl Privileges {
         let name = literal(&self.object);
         let schema = literal(&identifier(&self.schema));
         let all = self.means_all();
+
         let global = |table, it, owner| {
             format!(
                 "SELECT quote_ident({it}name), {it}acl, {owner} FROM {table} WHERE {it}name = \
                  {name}"
             )
         };
+
         let relations = |kinds| {
             format!(
                 "SELECT oid::regclass::text, relacl, relowner FROM pg_class WHERE relnamespace = \
                  {schema}::regnamespace AND relkind IN ({kinds}) AND ({all} OR relname = {name})"
             )
         };
+
         match self.kind {
             "table" => ('r', relations("'r', 'p', 'v', 'm', 'f'")),
             "sequence" => ('s', relations("'S'")),
@@ -176,6 +185,7 @@ impl Privileges {
                          proname = {name})"
                     )
                 };
+
                 (
                     'f',
                     format!(

@@ -42,6 +42,7 @@ impl Psql {
             is_local &= argument != "db_host" || value.starts_with('/');
             program = program.env(variable, value);
         }
+
         let timeout = Args::default()
             .with("postgres.timeout", setting("postgres.timeout")?)
             .seconds("postgres.timeout")?;

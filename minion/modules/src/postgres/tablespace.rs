@@ -23,6 +23,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         options
             .extend(stored.is_none_or(|stored| !stored.contains(&json!(option))).then_some(option));
     }
+
     let set: String =
         options.iter().map(|option| space.statement("ALTER", &format!("SET ({option})"))).collect();
     let Some(row) = row else { return space.create(create + &set) };
@@ -31,6 +32,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     if !options.is_empty() {
         changes["options"] = options.into();
     }
+
     space.alter(changes, sql + &set)
 }
 

@@ -26,6 +26,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
          ARRAY(SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = r.oid) AS groups \
          FROM pg_roles r WHERE rolname"
     );
+
     let row = role.find(host, &query)?.unwrap_or_default();
     let mut changes = json!({});
     let mut options = String::new();
@@ -36,6 +37,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
             changes[argument] = wanted.into();
         }
     }
+
     if valid_until.is_some() && row["has_expiry"] != true {
         options += &format!(" VALID UNTIL {expiry}");
         changes["valid_until"] = valid_until.into();
@@ -44,8 +46,10 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         options += &format!(" PASSWORD {}", literal(&hash));
         changes["password"] = true.into();
     }
+
     let mut groups = args.items("groups")?;
     groups.retain(|group| row["groups"].as_array().is_none_or(|has| !has.contains(&json!(group))));
+
     let mut sql = role.statement(if row.is_null() { "CREATE" } else { "ALTER" }, &options);
     for group in &groups {
         sql += &format!(
@@ -55,10 +59,12 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         );
         changes["groups"] = json!(groups);
     }
+
     let sql = format!("BEGIN; {sql} COMMIT;");
     if row.is_null() {
         return role.create(sql);
     }
+
     let sql = if changes == json!({}) { String::new() } else { sql };
     role.alter(changes, sql)
 }
@@ -74,6 +80,7 @@ fn new_password(
     let Some(password) = Password::read(args, "password", &role.name)?.or(default) else {
         return Ok(None);
     };
+
     // Only a superuser may read this table: `refresh_password` is for the others.
     if !is_new && !args.flag("refresh_password", false)? {
         let row =

@@ -51,6 +51,7 @@ fn running(host: &Host, args: &Args) -> Outcomes {
     if !pattern.contains(['*', '?', '[']) {
         return is(host, args, |status| status.running);
     }
+
     let provider = provider(host)?;
     let glob = Glob::new(&pattern);
     let is_instance =

@@ -15,10 +15,12 @@ impl Provider for OpenRc {
         let Some(levels) = runlevels(host)?.remove(name) else {
             return Ok(Status { enabled: Some(false), ..Status::default() });
         };
+
         let probe = match args.filled_line("sig")? {
             Some(signature) => host.tool("pgrep -f --").arg(signature),
             None => host.tool("rc-service").args([name, "status"]),
         };
+
         let code = host.query(&probe)?.retcode;
         let enabled = !levels.is_empty()
             && args.items("runlevels")?.iter().all(|level| levels.contains(level));
@@ -44,6 +46,7 @@ impl Provider for OpenRc {
             };
             selected.extend(fits.then_some(name));
         }
+
         Ok(selected)
     }
 
@@ -74,6 +77,7 @@ impl Provider for OpenRc {
                 host.tool("rc-update delete").arg(name).args(levels)
             }
         };
+
         host.run(&program)?.checked().map(drop)
     }
 }

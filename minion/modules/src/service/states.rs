@@ -65,6 +65,7 @@ fn running(host: &Host, args: &Args, wanted: bool) -> Looked {
     if !found.available && !found.running {
         return unavailable(host, &name, wanted.then_some("started"));
     }
+
     let switch = enable.filter(|enable| found.enabled == Some(!enable));
     let masks = systemd::masks_to_lift(host, &name, args)?;
     let moves = found.running != wanted || found.changing;
@@ -79,6 +80,7 @@ fn running(host: &Host, args: &Args, wanted: bool) -> Looked {
         }
         (false, None) => format!("Service {name} would be unmasked"),
     };
+
     let state = if moves { state } else { "in the desired state" };
     let done = match (switch, enable) {
         (Some(enable), _) => format!("Service {name} has been {}, and is {state}", boot(enable).1),
@@ -89,6 +91,7 @@ fn running(host: &Host, args: &Args, wanted: bool) -> Looked {
         (None, None) if wanted => format!("Started service {name}"),
         (None, None) => format!("Service {name} was killed"),
     };
+
     let changes = json!({&name: wanted || switch.is_some()});
     let args = args.clone();
     Found::differs(StateResult::new(foretold, changes.clone()), move |host| {
@@ -98,6 +101,7 @@ fn running(host: &Host, args: &Args, wanted: bool) -> Looked {
         if moves {
             perform_and_wait(host, &args, action)?;
         }
+
         switch.map(|enable| perform(host, &args, boot(enable).0)).transpose()?;
         if moves && !args.flag("no_block", false)? && status(host, &args)?.running != wanted {
             let verb = if wanted { "start" } else { "die" };
@@ -105,6 +109,7 @@ fn running(host: &Host, args: &Args, wanted: bool) -> Looked {
                 "Service {name} failed to {verb}: its log says why"
             )));
         }
+
         Ok(StateResult::new(done, changes))
     })
 }
@@ -120,6 +125,7 @@ fn restarted(host: &Host, args: &Args) -> Looked {
         (true, true, false) => (Action::Reload, "reloaded"),
         (true, false, _) => (Action::Restart, "restarted"),
     };
+
     let changes = json!({name(args)?: true});
     let args = args.clone();
     Found::differs(
@@ -143,6 +149,7 @@ fn enabled(host: &Host, args: &Args, wanted: bool) -> Looked {
             "Service {name} is already {state}, and is in the desired state"
         ));
     }
+
     let changes = json!({&name: true});
     let args = args.clone();
     Found::differs(
@@ -165,6 +172,7 @@ fn masked(host: &Host, args: &Args, wanted: bool) -> Looked {
     if systemd::is_masked(host, &name, runtime) == wanted {
         return Found::as_wanted(format!("Service {name} is already {state}"));
     }
+
     let changes = json!({format!("{prefix}masked"): {"old": !wanted, "new": wanted}});
     Found::differs(
         StateResult::new(format!("Service {name} would be {state}"), changes.clone()),

@@ -27,9 +27,11 @@ impl Provider for Systemd {
         let property = |name: &str| shown.get(name).map_or("", String::as_str);
         let is_script = host.is_file(format!("/etc/init.d/{}", name.trim_end_matches(".service")));
         let is_loaded = !matches!(property("LoadState"), "" | "not-found");
+
         // What systemd has in memory may be older than the files.
         let on_disk = host.query(&host.tool("systemctl is-enabled").arg(unit(name)))?.stdout;
         let file_state = if on_disk == "alias" { property("UnitFileState") } else { &on_disk };
+
         // `is-enabled` also answers for an init script. As in Salt, that counts only once systemd
         // has made a unit of it.
         let has_unit_file = if is_script {
@@ -37,6 +39,7 @@ impl Provider for Systemd {
         } else {
             !matches!(file_state, "" | "not-found")
         };
+
         Ok(Status {
             available: is_loaded || has_unit_file,
             running: matches!(property("ActiveState"), "active" | "reloading"),
@@ -56,6 +59,7 @@ impl Provider for Systemd {
             Selection::Disabled => "systemctl list-unit-files --state=disabled",
             Selection::Running => "systemctl list-units --state=running",
         });
+
         let output = host.output(&list.args(["--full", "--plain", "--no-legend"]))?;
         let units = output.lines().filter_map(|line| line.split_whitespace().next());
         Ok(units.map(|unit| unit.trim_end_matches(".service").into()).collect())
@@ -71,10 +75,12 @@ impl Provider for Systemd {
         for runtime in masks_to_lift(host, name, args)? {
             set_masked(host, name, false, runtime)?;
         }
+
         let shown = show(host, name, Some("Id,LoadState,NeedDaemonReload"))?;
         if shown.values().any(|value| value == "yes" || value == "not-found") {
             reload_units(host)?;
         }
+
         let systemctl = host
             .tool("systemctl")
             .args(args.switches(&[("no_block", "--no-block")])?)
@@ -87,6 +93,7 @@ impl Provider for Systemd {
                 Action::Enable => "enable",
                 Action::Disable => "disable",
             });
+
         // A unit cannot be enabled by its alias.
         host.run(&systemctl.arg(shown.get("Id").cloned().unwrap_or_else(|| unit(name))))?
             .checked()
@@ -104,6 +111,7 @@ pub(super) fn show(
     if unit(name).contains("@.") {
         return Ok(BTreeMap::new());
     }
+
     let show =
         host.tool("systemctl show").args(properties.map(|names| format!("--property={names}")));
     let output = host.output(&show.arg(unit(name)))?;

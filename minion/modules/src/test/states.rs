@@ -115,6 +115,7 @@ fn check_pillar(host: &Host, args: &Args) -> Looked {
         ("listing", "<class 'list'>", Value::is_array),
         ("dictionary", "<class 'dict'>", Value::is_object),
     ];
+
     let mut failed = String::new();
     let mut passed = String::new();
     for (argument, kind, fits) in checks {
@@ -128,9 +129,11 @@ fn check_pillar(host: &Host, args: &Args) -> Looked {
             }
         }
     }
+
     if failed.is_empty() && passed.is_empty() {
         return Err(ArgumentError("it names no key to check".into()).into());
     }
+
     let is_shown = args.flag("verbose", false)? && !passed.is_empty();
     let passed =
         if is_shown { format!("Those keys passed the check:\n{passed}") } else { String::new() };

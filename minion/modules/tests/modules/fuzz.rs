@@ -47,6 +47,7 @@ fn fuzz_crontab() {
                     # SALT_CRON_IDENTIFIER:two\n\
                     @daily other\n";
     assert!(edit(&host, "/tab", orphaned.as_bytes(), 1, &states));
+
     host.sh("grep -x '@daily other' tab");
     fuzz!("crontab", |bytes: &[u8]| {
         // Of several jobs with the same identifier, each run changes one.
@@ -62,6 +63,7 @@ fn fuzz_ini() {
         "ini.options_present": {"name": "/f", "sections": {"top": 2, "main": {"port": 2, "off": "a\nb"}}},
         "ini.sections_absent": {"name": "/f", "sections": ["other"]},
     });
+
     // Options lose their indentation, as in Salt. An indented line that is no option then continues
     // a value, until the second run.
     fuzz!("ini", |bytes: &[u8]| edit(&host, "/f", bytes, 2, &states));
@@ -75,6 +77,7 @@ fn fuzz_settings() {
         "mkdir -p etc/ssh etc/apt/sources.list.d .ssh proc/sys/vm; echo 2 > proc/sys/vm/a
         echo ada:x:$(id -u):$(id -g)::/:/bin/sh > etc/passwd",
     );
+
     let repository = json!({"pkgrepo.absent": {"name": "deb http://example.org/a stable main"}});
     let files = json!({
         "/etc/hosts": {"host.present": {"name": "a", "ip": "::2", "clean": true}, "host.only": {"name": "::1", "hostnames": "c"}},
@@ -85,6 +88,7 @@ fn fuzz_settings() {
         "/.ssh/authorized_keys": {"ssh_auth.manage": {"name": "a", "user": "ada", "ssh_keys": ["AAAA", "CCCC"]}},
         "/etc/apt/sources.list": repository, "/etc/apt/sources.list.d/a.sources": repository,
     });
+
     fuzz!("settings", |bytes: &[u8]| {
         let Some((file, states, content)) = choose(&files, bytes) else { return false };
         let succeeded = edit(&host, file, content, 1, states);
@@ -119,6 +123,7 @@ fn look(sandbox: &Sandbox, state: &str, arguments: &Value, answers: &[u8]) -> bo
     for (turn, answer) in String::from_utf8_lossy(answers).split("\n--\n").enumerate() {
         std::fs::write(sandbox.real(&format!("/answers/{turn}")), answer).expect("written");
     }
+
     let report = find_state(state).expect("a state").run(
         &host,
         arguments.as_object().expect("a mapping"),

@@ -23,6 +23,7 @@ impl High {
             Some(at) if !same_module => vec![at],
             Some(_) | None => self.find(module, target),
         };
+
         let [at] = found[..] else {
             let count = found.len();
             return Err(extension.place.refuse(format!(
@@ -30,14 +31,17 @@ impl High {
                  is an include missing?"
             )));
         };
+
         if self.excludes_sls(&extension.sls) {
             return Ok(());
         }
+
         for (module, body) in &extension.bodies {
             let new = || Body { place: body.place.clone(), items: Vec::new() };
             let own = self.declarations[at].bodies.entry(module.clone()).or_insert_with(new);
             body.items.iter().for_each(|item| own.extend(item));
         }
+
         Ok(())
     }
 
@@ -60,6 +64,7 @@ impl High {
             extended.place = body.place.clone();
             items.iter().for_each(|item| extended.extend(item));
         };
+
         for (name, list) in body.arguments() {
             if let Some(requisite) =
                 name.strip_suffix("_in").filter(|name| REVERSIBLE.contains(name))
@@ -89,6 +94,7 @@ impl High {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -99,6 +105,7 @@ impl High {
         {
             return vec![at];
         }
+
         let names = |body: &Body| body.arguments().any(|(_, value)| value.as_str() == Some(target));
         (0..self.declarations.len())
             .filter(|at| self.declarations[*at].bodies.get(module).is_some_and(names))
@@ -113,6 +120,7 @@ impl High {
                 .map(|(module, target)| Reference { module: text(module), target: text(target) })
                 .collect());
         }
+
         let select = |wanted: &dyn Fn(&str, &Declaration, &Body) -> bool| -> Vec<Reference> {
             let each = self.declarations.iter().flat_map(|(id, declaration)| {
                 let bodies = declaration
@@ -123,6 +131,7 @@ impl High {
             });
             each.collect()
         };
+
         let mut references = Vec::new();
         let mut earlier = Vec::new();
         for item in items(list) {
@@ -138,9 +147,11 @@ impl High {
                 }
                 _ => earlier.push(reference),
             }
+
             // Salt repeats the earlier items with each further one, and its low state shows that.
             references.extend(earlier.iter().cloned());
         }
+
         Ok(references)
     }
 }
@@ -156,6 +167,7 @@ impl Body {
             }
             return;
         };
+
         let name = text(&name);
         let mut found = false;
         for own in &mut self.items {
@@ -169,6 +181,7 @@ impl Body {
             };
             found = true;
         }
+
         if !found {
             self.items.push(item.clone());
         }
@@ -182,6 +195,7 @@ impl Body {
                 .chain(&["name", "names", "use"])
                 .any(|own| *own == name.trim_end_matches("_in"))
         };
+
         let lent =
             self.arguments().filter(|(name, _)| !private(name) && user.argument(name).is_none());
         lent.map(|argument| map_of([argument])).collect()

@@ -80,10 +80,12 @@ impl<'a> Reader<'a> {
             .renderer
             .expand(environment, &wanted.sls, place)
             .map_err(|error| self.errors.push(error));
+
         for sls in names.unwrap_or_default() {
             if !self.seen.insert((environment.clone(), sls.clone())) {
                 continue;
             }
+
             let read =
                 self.renderer.sls(environment, &sls, &Value::UNDEFINED).and_then(|document| {
                     let document = document.ok_or_else(|| missing_sls(environment, &sls, place))?;
@@ -94,6 +96,7 @@ impl<'a> Reader<'a> {
                         &Declaration { sls, environment, included_from, ..Declaration::default() },
                     )
                 });
+
             if let Err(mut error) = read {
                 error.via.extend((error.place != *place).then(|| place.clone()));
                 self.errors.push(error);
@@ -108,6 +111,7 @@ impl<'a> Reader<'a> {
             let declared = self.entry(document, origin, &id, &body);
             self.errors.extend(declared.err());
         }
+
         let own = first..self.high.declarations.len();
         let place = document.place(&["include"]);
         let included_from = [std::slice::from_ref(&origin.sls), &origin.included_from].concat();
@@ -119,6 +123,7 @@ impl<'a> Reader<'a> {
                     "the relative include '{name}' goes beyond the top of the tree"
                 ))
             })?;
+
             let wanted = Wanted {
                 environment: text(&environment),
                 sls,
@@ -127,6 +132,7 @@ impl<'a> Reader<'a> {
             };
             self.include(&wanted, &included_from);
         }
+
         // Only now, so that what was included comes first.
         let bodies = self.high.declarations[own]
             .values_mut()
@@ -135,6 +141,7 @@ impl<'a> Reader<'a> {
             body.items.push(map_of([("order", self.next_order.into())]));
             self.next_order += 1;
         }
+
         Ok(())
     }
 
@@ -172,6 +179,7 @@ impl<'a> Reader<'a> {
                 self.high.declarations.insert(id.into(), declare(document, origin, &[id], body)?);
             }
         }
+
         Ok(())
     }
 }
@@ -194,12 +202,16 @@ fn declare(
                 .refuse(format!("'{id}' is neither module.function nor a map of them")));
         }
     };
+
     if let Some(environment) = get(body, "__env__") {
         declaration.environment = text(&environment);
     }
+
     entries.retain(|(key, _)| !text(key).starts_with("__"));
+
     // Salt numbers `module:` before `module.function:`.
     entries.sort_by_key(|(key, _)| text(key).contains('.'));
+
     for (key, arguments) in entries {
         let key = text(&key);
         let place = document.place(&[keys, &[&key]].concat());
@@ -208,6 +220,7 @@ fn declare(
                 "the arguments of {key} in '{id}' have to be a list; write [] for none"
             )));
         }
+
         let (module, function) = key
             .split_once('.')
             .map_or((&*key, None), |(module, function)| (module, Some(function)));
@@ -216,8 +229,10 @@ fn declare(
                 "'{id}' has two states of the module {module}; give each its own ID"
             )));
         }
+
         let items = items(&arguments).into_iter().chain(function.map(Value::from)).collect();
         declaration.bodies.insert(module.into(), Body { place, items });
     }
+
     Ok(declaration)
 }

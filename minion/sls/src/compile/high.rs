@@ -56,6 +56,7 @@ impl High {
                 .iter()
                 .flat_map(move |(module, body)| State::expand(id, declaration, module, body))
         });
+
         states.map(|state| State {
             reacts: state.reacts || self.reacting.contains(&state.module),
             ..state
@@ -137,6 +138,7 @@ impl Body {
                 )));
             }
         }
+
         let mut lists = self.arguments().filter(|(name, _)| name == "names" || is_forward(name));
         match lists.find(|(_, value)| value.kind() != ValueKind::Seq) {
             Some((name, _)) => Err(self

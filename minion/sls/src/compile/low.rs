@@ -97,6 +97,7 @@ impl State {
                 _ => drop(shared.insert(key, value)),
             }
         }
+
         let function = body.items.iter().find_map(Value::as_str).unwrap_or_default();
         let state = |(entry, name_order): (&Value, u32)| {
             let (name, own) =
@@ -106,6 +107,7 @@ impl State {
             chunk
                 .extend(items(&own).iter().flat_map(pairs).map(|(key, value)| (text(&key), value)));
             chunk.insert("fun".into(), function.into());
+
             let name = text(&chunk["name"]);
             let sls = declaration.sls.clone();
             let place = body.place.clone();
@@ -121,9 +123,11 @@ impl State {
                 reacts: WATCHING.contains(&module),
             }
         };
+
         if names.is_empty() {
             return vec![state((&shared["name"], 0))];
         }
+
         let distinct = names.iter().enumerate().filter(|(at, name)| !names[..*at].contains(name));
         distinct.map(|(_, name)| name).zip(1..).map(state).collect()
     }
@@ -162,6 +166,7 @@ impl Low {
                 kept.extend(step.awaited().chain([step.key()]));
             }
         }
+
         self.steps.retain(|step| kept.contains(&step.key()));
         self.listeners.retain(|(listener, _)| kept.contains(&(*listener, false)));
     }

@@ -44,12 +44,14 @@ impl Low {
         let distinct: IndexMap<String, State> = states.map(|state| (state.tag(), state)).collect();
         let mut graph = Graph::new(distinct.into_values().collect());
         all((0..graph.states.len()).map(|state| graph.resolve(state)))?;
+
         let steps = graph.sort().map_err(|error| vec![error])?;
         let mut listeners = Vec::new();
         all(steps.iter().map(|step| {
             listeners.extend(
                 graph.targets(step.state, "listen")?.into_iter().map(|source| (step.state, source)),
             );
+
             listeners.extend(
                 graph
                     .targets(step.state, "listen_in")?
@@ -58,6 +60,7 @@ impl Low {
             );
             Ok(())
         }))?;
+
         Ok(Self { states: graph.states.into_iter().map(Arc::new).collect(), steps, listeners })
     }
 }
@@ -89,6 +92,7 @@ impl Graph {
             for (module, target) in names.chain(files.map(|sls| ("sls", sls))) {
                 graph.index.entry((module.into(), target)).or_default().push(at);
             }
+
             graph
                 .steps
                 .insert((at, false), Step { state: at, trial: false, needs: BTreeSet::new() });
@@ -97,6 +101,7 @@ impl Graph {
                 graph.cap = order + 100.0;
             }
         }
+
         Self { states, ..graph }
     }
 
@@ -108,6 +113,7 @@ impl Graph {
             let Some(Reference { module, target }) = Reference::parse(&item, &state.place)? else {
                 continue;
             };
+
             let found: Vec<&usize> = if is_pattern(&target) {
                 self.index
                     .iter()
@@ -117,6 +123,7 @@ impl Graph {
             } else {
                 self.index.get(&(module.clone(), target.clone())).into_iter().flatten().collect()
             };
+
             if found.is_empty() && !(module == "sls" && is_pattern(&target)) {
                 let id = &state.id;
                 return Err(state.place.refuse(format!(
@@ -124,8 +131,10 @@ impl Graph {
                      {target})] in state [{id}]"
                 )));
             }
+
             targets.extend(found);
         }
+
         Ok(targets)
     }
 
@@ -150,6 +159,7 @@ impl Graph {
         if self.steps.contains_key(&(state, true)) {
             return;
         }
+
         self.states[state].chunk.insert("__prereq__".into(), true.into());
         self.steps.insert((state, true), Step { state, trial: true, needs: BTreeSet::new() });
         for (requisite, target) in self.steps[&(state, false)].needs.clone() {
@@ -171,6 +181,7 @@ impl Graph {
     fn sort(&mut self) -> Result<Vec<Step>, Error> {
         let mut waiting: BTreeMap<Key, usize> =
             self.steps.iter().map(|(key, step)| (*key, step.needs.len())).collect();
+
         let free = waiting.iter().filter(|(_, needs)| **needs == 0);
         let mut ready: BTreeSet<_> = free.map(|(key, _)| (self.rank(*key), *key)).collect();
         let mut sorted = Vec::new();
@@ -182,6 +193,7 @@ impl Graph {
                 }
             }
         }
+
         self.circle().map_or(Ok(sorted), Err)
     }
 
@@ -192,6 +204,7 @@ impl Graph {
         if order < 0.0 {
             order += self.cap + LAST;
         }
+
         let mut earliest = order;
         let mut weight = Requisite::Onfail;
         for (requisite, (dependent, _)) in self.dependents.get(&key).into_iter().flatten() {
@@ -199,6 +212,7 @@ impl Graph {
                 (earliest, weight) = (earliest.min(self.declared_order(*dependent)), *requisite);
             }
         }
+
         let state = &mut self.states[key.0];
         state.chunk.insert(
             "order".into(),
@@ -225,6 +239,7 @@ impl Graph {
             path.push(key);
             key = self.steps[&key].awaited().find(|awaited| self.steps.contains_key(awaited))?;
         }
+
         let circle = path
             .iter()
             .skip_while(|step| **step != key)

@@ -73,10 +73,12 @@ impl Reference {
                 )));
             }
         };
+
         if let Some((meant, _)) = module.split_once('.') {
             return Err(place
                 .refuse(format!("a requisite names a module, not '{module}': write '{meant}'")));
         }
+
         Ok(target.as_str().map(|target| Self { module, target: target.into() }))
     }
 }

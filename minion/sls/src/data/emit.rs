@@ -73,6 +73,7 @@ impl Style {
                 }
             }
         }
+
         Ok(style)
     }
 }
@@ -106,6 +107,7 @@ pub fn serialize(
                     }
                 }
             }
+
             json(value, style)
         }
         other => {
@@ -115,6 +117,7 @@ pub fn serialize(
             )));
         }
     };
+
     let text = text.map_err(crate::Error::other)?;
     Ok(text.strip_suffix("\n...\n").or(text.strip_suffix('\n')).unwrap_or(&text).into())
 }
@@ -132,6 +135,7 @@ pub fn dump(value: &Value, style: Style) -> Result<String, Error> {
         anchors: 0,
         replaced: Vec::new(),
     };
+
     writer.find_repeated(value);
     writer.repeated.retain(|_, anchor| anchor.is_some());
     writer.emitter.set_output_string(&mut out);
@@ -174,6 +178,7 @@ impl Writer<'_> {
             *anchor = Some(String::new());
             return;
         }
+
         self.repeated.insert(identity, None);
         if value.kind() == ValueKind::Map {
             pairs(value).iter().for_each(|(_, value)| self.find_repeated(value));
@@ -192,11 +197,13 @@ impl Writer<'_> {
             anchor = Some(format!("id{:03}", self.anchors));
             known.clone_from(&anchor);
         }
+
         let anchor = anchor.as_deref();
         match value.kind() {
             ValueKind::Map => {
                 let is_ordered = value.downcast_object_ref::<Map>().is_some_and(Map::is_ordered);
                 let sorted = self.style.sort_keys && !(is_ordered && self.style.keeps_order);
+
                 // Keys that cannot be compared stay in their order.
                 let entries = if sorted {
                     sorted_pairs(value).unwrap_or_else(|_| pairs(value))
@@ -210,6 +217,7 @@ impl Writer<'_> {
                     self.node(key)?;
                     self.node(value)?;
                 }
+
                 self.emit(Event::mapping_end())
             }
             ValueKind::Seq | ValueKind::Iterable => {
@@ -233,6 +241,7 @@ impl Writer<'_> {
                     && !is_date(text);
                 let is_wide = |c: char| c > '\u{ffff}';
                 self.replaced.extend(text.chars().filter(|c| is_wide(*c)));
+
                 let text = text.replace(is_wide, STAND_IN.0);
                 self.emit(Event::scalar(
                     None,

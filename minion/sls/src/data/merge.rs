@@ -71,6 +71,7 @@ pub fn find(root: &Value, path: &Value, delimiter: &str) -> Option<Value> {
     let Some(path) = path.as_str() else {
         return items(path).into_iter().try_fold(root.clone(), |at, key| get(&at, key));
     };
+
     let entry = |map: &Value, part: &str| get(map, part).or_else(|| get(map, yaml::resolve(part)));
     path.split(delimiter).try_fold(root.clone(), |at, part| {
         if at.kind() != ValueKind::Seq {

@@ -28,6 +28,7 @@ pub fn unpack(json: &Json) -> Value {
     if let Some(Ok(bytes)) = json[BYTES].as_str().map(|text| BASE64_STANDARD.decode(text)) {
         return Value::from_bytes(bytes);
     }
+
     match json {
         Json::Object(map) => Map::value(
             map.iter().map(|(text, value)| (unpack_key(text), unpack(value))).collect(),
@@ -43,6 +44,7 @@ pub fn unpack_to_json(json: Json) -> Json {
     if json[BYTES].is_string() {
         return to_json(&unpack(&json));
     }
+
     match json {
         Json::Object(map) => map
             .into_iter()

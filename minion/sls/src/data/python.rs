@@ -76,6 +76,7 @@ pub(crate) fn number(value: &Value) -> String {
     if value.is_integer() {
         return value.to_string();
     }
+
     let Ok(float) = f64::try_from(value.clone()) else { return value.to_string() };
     if !float.is_finite() {
         return if float.is_nan() {
@@ -87,6 +88,7 @@ pub(crate) fn number(value: &Value) -> String {
         }
         .into();
     }
+
     let short = format!("{float:e}");
     let Some((digits, exponent)) = short.split_once('e') else { return short };
     match exponent.parse::<i32>() {
@@ -138,6 +140,7 @@ fn write_json(out: &mut String, value: &Value, style: Json, depth: usize) -> Res
                     ValueKind::Bool | ValueKind::Number => json(&key, style)?,
                     kind => return Err(error(format!("keys must be text, not {kind}"))),
                 };
+
                 out.push_str(&json_text(&key, style.ascii));
                 out.push_str(": ");
                 write_json(out, &value, style, depth + 1)
@@ -151,6 +154,7 @@ fn write_json(out: &mut String, value: &Value, style: Json, depth: usize) -> Res
         }
         kind => return Err(error(format!("Object of type {kind} is not JSON serializable"))),
     }
+
     Ok(())
 }
 
@@ -167,6 +171,7 @@ fn write_items<T>(
     };
     let empty = items.is_empty();
     out.push(open);
+
     for (index, item) in items.into_iter().enumerate() {
         if index > 0 {
             out.push_str(if style.indent.is_some() { "," } else { ", " });
@@ -174,9 +179,11 @@ fn write_items<T>(
         out.push_str(&line(depth));
         one(out, item)?;
     }
+
     if !empty {
         out.push_str(&line(depth - 1));
     }
+
     out.push(close);
     Ok(())
 }
@@ -208,6 +215,7 @@ pub(crate) fn json_text(text: &str, ascii: bool) -> String {
             c => out.push(c),
         }
     }
+
     out.push('"');
     out
 }

@@ -126,6 +126,7 @@ pub(crate) fn check_acyclic(container: &Value, value: &Value) -> Result<(), Erro
         || minijinja::tests::is_sameas(container, value),
         |own| identity(value) == Some(own),
     );
+
     match value.kind() {
         _ if same => Err(error("a list or map cannot contain itself")),
         ValueKind::Map => {
@@ -144,6 +145,7 @@ pub fn pairs(map: &Value) -> Vec<(Value, Value)> {
         let entries = map.entries.read();
         return entries.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
     }
+
     let keys = map.try_iter().ok().filter(|_| map.kind() == ValueKind::Map).into_iter().flatten();
     keys.map(|key| (map.get_item(&key).unwrap_or_default(), key))
         .map(|(value, key)| (key, value))
@@ -157,6 +159,7 @@ pub fn changeable(value: &Value) -> Value {
     if object.is::<Map>() || object.is::<List>() || value.is_tuple() || value.is_kwargs() {
         return value.clone();
     }
+
     match object.repr() {
         // These look like maps, and a copy would lose what they do.
         _ if ["::Macro", "::Module", "::Namespace", "::Loop", "::Salt"]
@@ -185,17 +188,20 @@ pub fn deep_copy(value: &Value) -> Value {
         entries.values_mut().for_each(|value| *value = deep_copy(value));
         return Map::value(entries, map.ordered);
     }
+
     if value.kind() == ValueKind::Map && value.as_object().is_some() {
         return Map::value(
             pairs(value).into_iter().map(|(key, value)| (key, deep_copy(&value))).collect(),
             false,
         );
     }
+
     if value.kind() == ValueKind::Seq && !value.is_tuple() {
         return List::value(
             value.try_iter().into_iter().flatten().map(|item| deep_copy(&item)).collect(),
         );
     }
+
     value.clone()
 }
 
@@ -441,6 +447,7 @@ fn compare(a: &Value, b: &Value) -> Result<Ordering, Error> {
         ValueKind::Seq => 3,
         _ => 4,
     };
+
     match (class(a), class(b)) {
         (0, 0) | (1, 1) => Ok(a.cmp(b)),
         (2, 2) | (3, 3) => {

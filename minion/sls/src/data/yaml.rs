@@ -68,6 +68,7 @@ fn read(
     if text.starts_with('\t') {
         return Err(YamlError { line: 1, message: "a tab cannot indent".into() });
     }
+
     let mut loader = Loader {
         parser: Parser::new_from_str(text),
         anchors: HashMap::new(),
@@ -79,6 +80,7 @@ fn read(
         levels,
         weight: 0,
     };
+
     let mut document = None;
     loop {
         match loader.event()? {
@@ -147,6 +149,7 @@ impl<'a> Loader<'a> {
         if self.path.len() <= self.levels {
             self.lines.insert(self.path.iter().map(super::text).collect(), place.start.line());
         }
+
         let value = self.node(event);
         self.path.pop();
         value
@@ -156,11 +159,13 @@ impl<'a> Loader<'a> {
         let before = self.weight;
         self.weight +=
             NODE_BYTES + if let Event::Scalar(text, ..) = &event { text.len() } else { 0 };
+
         let (value, anchor) = match event {
             Event::Alias(anchor) => {
                 let (value, weight) =
                     self.anchors.get(&anchor).ok_or_else(|| at(place, "found undefined alias"))?;
                 self.weight += weight;
+
                 if self.weight > WEIGHT_MAX {
                     return Err(at(
                         place,
@@ -198,6 +203,7 @@ impl<'a> Loader<'a> {
                         event => items.push(self.below(items.len().into(), event.1, event)?),
                     }
                 }
+
                 (
                     sequence(items, name_of(tag).as_deref())
                         .map_err(|message| at(place, message))?,
@@ -211,9 +217,11 @@ impl<'a> Loader<'a> {
             Event::MappingStart(_, anchor, _) => (self.mapping(place)?, anchor),
             event => return Err(at(place, format_args!("unexpected {event:?}"))),
         };
+
         if anchor > 0 {
             self.anchors.insert(anchor, (value.clone(), self.weight - before));
         }
+
         Ok(value)
     }
 
@@ -235,9 +243,11 @@ impl<'a> Loader<'a> {
                 Event::MappingStart(..) => return Err(at(key_place, "found unacceptable key")),
                 event => (self.node((event, key_place))?, false),
             };
+
             if matches!(key.kind(), ValueKind::Map | ValueKind::Seq) && !key.is_tuple() {
                 return Err(at(key_place, "found unacceptable key"));
             }
+
             let event = self.event()?;
             let value = self.below(key.clone(), key_place, event)?;
             if merge {
@@ -250,9 +260,11 @@ impl<'a> Loader<'a> {
                 return Err(at(key_place, format_args!("found conflicting ID '{key}'")));
             }
         }
+
         if merged.is_empty() {
             return Ok(Map::value(own, self.ordered));
         }
+
         // Merged keys come first. Own ones win, but two merged maps must not share a key.
         let mut all = IndexMap::new();
         for (key, value) in merged.iter().flat_map(pairs).filter(|(key, _)| !own.contains_key(key))
@@ -261,6 +273,7 @@ impl<'a> Loader<'a> {
                 return Err(at(place, format_args!("found conflicting ID '{key}'")));
             }
         }
+
         all.extend(own);
         Ok(Map::value(all, self.ordered))
     }
@@ -310,6 +323,7 @@ fn scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, String> {
             _ => Ok(Value::from(text)),
         };
     };
+
     let wrong = || format!("'{text}' does not fit the tag '{tag}'");
     match tag.strip_prefix(TAG) {
         Some("str" | "timestamp" | "python/unicode") => Ok(Value::from(text)),
@@ -358,12 +372,14 @@ fn sign(text: &str) -> (i128, &str) {
 fn integer(text: &str) -> Option<Value> {
     let (sign, digits) = sign(text);
     let signed = digits.len() < text.len();
+
     let number = |digits: &str, radix: u32| {
         let clean = digits.replace('_', "");
         (!digits.starts_with(['+', '-']))
             .then(|| i128::from_str_radix(&clean, radix).ok())
             .flatten()
     };
+
     let value = match digits.as_bytes() {
         [b'0', b'x', rest @ ..] if !rest.is_empty() => number(&digits[2..], 16)?,
         [b'0', b'b', rest @ ..] if !rest.is_empty() => number(&digits[2..], 2)?,
@@ -378,6 +394,7 @@ fn integer(text: &str) -> Option<Value> {
         [b'1'..=b'9', ..] => number(digits, 10)?,
         _ => return None,
     };
+
     let value = sign * value;
     Some(i64::try_from(value).map_or_else(|_| Value::from(value), Value::from))
 }
@@ -402,6 +419,7 @@ fn float(text: &str) -> Option<f64> {
         ".nan" | ".NaN" | ".NAN" if number.len() == text.len() => return Some(f64::NAN),
         _ => {}
     }
+
     let (whole, rest) = number.split_once('.')?;
     let (fraction, exponent) =
         rest.split_once(['e', 'E']).map_or((rest, None), |(a, b)| (a, Some(b)));
@@ -411,6 +429,7 @@ fn float(text: &str) -> Option<f64> {
     if !digits(fraction) || !exponent_fits {
         return None;
     }
+
     let fraction_value: f64 = format!("0.{}0", fraction.replace('_', "")).parse().ok()?;
     if whole.contains(':') {
         return exponent
@@ -419,12 +438,14 @@ fn float(text: &str) -> Option<f64> {
             .flatten()
             .map(|total| sign * (total as f64 + fraction_value));
     }
+
     // Without a digit before the dot there must be one after it, and no sign.
     let bare = whole.is_empty()
         && (number.len() < text.len() || !fraction.starts_with(|c: char| c.is_ascii_digit()));
     if bare || !digits(whole) || whole.starts_with('_') {
         return None;
     }
+
     format!("0{whole}.{fraction}0e{}", exponent.unwrap_or("+0"))
         .replace('_', "")
         .parse::<f64>()

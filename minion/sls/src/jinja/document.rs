@@ -135,6 +135,7 @@ impl Rendered {
         let Some(span) = self.spans[..before].last() else {
             return Place { file: self.path.clone(), line };
         };
+
         let verbatim = if span.kind() == OutputSpanKind::Raw {
             &self.text[span.output_range().start..offset]
         } else {

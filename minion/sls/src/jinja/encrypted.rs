@@ -46,6 +46,7 @@ pub fn check_sops_keys(file: &str) -> Result<(), Error> {
             "sops: the file has a line break of Unicode: write it as an escape",
         ));
     }
+
     let entries = pairs(&load(file, false).map_err(Error::other)?);
     let mut own = entries.iter().filter(|(key, _)| {
         text(key).eq_ignore_ascii_case("sops") || key.kind() == ValueKind::Bytes
@@ -94,6 +95,7 @@ pub(super) fn gpg(
         )?;
         keys.gpg(&[PGP_BEGIN, &body.replace("\\n", "\n"), PGP_END].concat())
     };
+
     document.data = decrypt(&document, &document.data, &[], &open)?;
     Ok(document)
 }
@@ -137,6 +139,7 @@ fn messages(mut text: &str, open: Open<'_>) -> Result<Value, String> {
         plain.extend(open(body)?);
         text = after;
     }
+
     plain.extend(text.bytes());
     while plain.pop_if(|last| *last == b'\n').is_some() {}
     Ok(String::from_utf8(plain)

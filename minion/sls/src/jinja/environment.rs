@@ -46,6 +46,7 @@ impl Settings {
                 known.join(" and ")
             ));
         }
+
         let [trim_blocks, lstrip_blocks] =
             known.map(|name| get(syntax, name).is_some_and(|value| value.is_true()));
         Ok(Self { environment: environment.into(), trim_blocks, lstrip_blocks, allow_undefined })
@@ -61,12 +62,14 @@ impl Settings {
         } else {
             UndefinedBehavior::Strict
         });
+
         // For the names of undefined variables. `from_jinja` leaves out the values that this
         // collects too.
         jinja.set_debug(true);
         jinja.set_fuel(Some(FUEL));
         jinja.set_auto_escape_callback(|_| AutoEscape::None);
         jinja.set_formatter(|out, _, value| Ok(out.write_str(&printed(value))?));
+
         let environment = self.environment.clone();
         jinja.set_path_join_callback(move |name, parent| {
             let name = join(parent, name);
@@ -75,6 +78,7 @@ impl Settings {
             }
             name.into()
         });
+
         let environment = self.environment.clone();
         jinja.set_loader(move |name| {
             let path = file_of(name);
@@ -83,10 +87,12 @@ impl Settings {
             else {
                 return Ok(None);
             };
+
             let template = rewrite(&source)
                 .map_err(|(line, cause)| error(format!("{path}:{line}: {cause}")))?;
             Ok(Some(if name == path { template } else { isolation(&path, &template) + &template }))
         });
+
         minijinja_contrib::add_to_environment(&mut jinja);
         filters::add(&mut jinja);
         globals::add(&mut jinja);
@@ -123,6 +129,7 @@ fn isolation(path: &str, template: &str) -> String {
         .iter()
         .filter(|name| !reserved(name))
         .map(|name| format!("{{% set {name} = {NAMES}.{name} %}}"));
+
     reset
         .chain(
             own_place(path)
@@ -135,6 +142,7 @@ fn join(parent: &str, name: &str) -> String {
     if !name.starts_with("./") && !name.starts_with("../") {
         return name.strip_prefix("salt://").unwrap_or(name).into();
     }
+
     let mut parts: Vec<&str> = parent.split('/').collect();
     parts.pop();
     for part in name.split('/').filter(|part| *part != ".") {
@@ -164,6 +172,7 @@ pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
             format!("`{name}` is undefined; the variables of an importer need `with context`");
         return Error::new(ErrorKind::Undefined, message);
     }
+
     let message = detail
         .replace(&format!("{ISOLATED_MARK}\""), "\"")
         .replace(&format!("{ISOLATED_MARK}:"), ":");
@@ -194,6 +203,7 @@ pub(super) fn located(error: &minijinja::Error, path: &str) -> Error {
     places.dedup();
 
     let mut cause = from_jinja(chain.last().unwrap_or(&error));
+
     // A macro's error has no trace of its caller.
     if places.last().is_some_and(|outermost| outermost.file != path) {
         cause.message += &format!(" (while rendering {path})");

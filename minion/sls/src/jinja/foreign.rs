@@ -71,6 +71,7 @@ impl Renderer {
             }
             None => format!("#!{pipe}\n{}", sls.source.strip_prefix('\n').unwrap_or(sls.source)),
         };
+
         let place = Place { file: sls.path.into(), line: 1 };
         let data = self.0.host.render(&self.0.minion, &Foreign { source: &source, ..sls });
         let Some(data) = data else {
@@ -78,6 +79,7 @@ impl Renderer {
                 Error::not_built_in(Feature::Renderer, format!("the renderer '{pipe}'")).at(&place)
             );
         };
+
         Ok(Document::foreign(
             sls.path,
             sls.source,
@@ -100,6 +102,7 @@ pub(super) fn add_filters(environment: &mut Environment<'_>) {
                 return Err(Error::not_built_in(Feature::Other, format!("the filter '{name}'"))
                     .into_jinja());
             }
+
             values.push(named.into());
             let given = Arguments::of(&values);
             let arguments = given.by_place.iter().map(to_json).collect();

@@ -141,12 +141,14 @@ impl Scope<'_> {
     fn read(&self, arguments: &Arguments) -> Result<Option<Vec<u8>>> {
         let url = arguments.text(0, "path")?;
         let environment = arguments.text_or(1, "saltenv", self.environment);
+
         let Some(path) = url.strip_prefix("salt://") else {
             let call = Invocation {
                 function: "file.read".into(),
                 arguments: vec![url.into()],
                 ..Invocation::default()
             };
+
             return Ok(self
                 .renderer
                 .0
@@ -156,6 +158,7 @@ impl Scope<'_> {
                 .as_str()
                 .map(Vec::from));
         };
+
         let (path, environment) = path.split_once("?saltenv=").unwrap_or((path, &environment));
         self.renderer.tree().read(environment, path).map_err(failed)
     }
@@ -228,6 +231,7 @@ fn item(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     if arguments.by_place.is_empty() && scope.verb() != "item" {
         return Ok(scope.data().clone());
     }
+
     let default = arguments.get(NAMED, "default").unwrap_or_else(|| "".into());
     let value = |key| {
         find(scope.data(), key, &arguments.delimiter(NAMED)).unwrap_or_else(|| default.clone())
@@ -245,12 +249,14 @@ fn filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
         .unwrap_or_else(|| "os_family".into());
     let entries = pairs(&lookup);
     let some = |value: &Value| !value.is_none();
+
     let pick = |own: Value| {
         entries
             .iter()
             .find(|(key, _)| fits(&text(key), &text(&own)))
             .map(|(_, value)| value.clone())
     };
+
     let picked = find(scope.data(), &key, ":").iter().flat_map(items).filter_map(pick).find(some);
     let default = || {
         get(&lookup, arguments.get(3, "default").unwrap_or_else(|| "default".into())).filter(some)
@@ -264,6 +270,7 @@ fn filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
         }
         (picked, base) => picked.or(base).filter(some),
     };
+
     match (picked, arguments.given(2, "merge").map(dictionary).transpose()?) {
         (Some(picked), Some(over)) => Ok(update(&dictionary(picked)?, &over, false)),
         (picked, over) => Ok(picked.or(over).into()),
@@ -356,6 +363,7 @@ fn render(scope: &Scope<'_>, arguments: &Arguments) -> Result {
         )
         .map_err(failed)?,
     };
+
     let pipe = arguments.text_or(2, "default_renderer", "jinja|yaml");
     let names = map_of(arguments.by_name.clone());
     let source = match pipe.as_str() {
@@ -366,6 +374,7 @@ fn render(scope: &Scope<'_>, arguments: &Arguments) -> Result {
         }
         pipe => format!("#!{pipe}\n{source}"),
     };
+
     let path = path.trim_start_matches("salt://");
     Ok(scope
         .renderer
@@ -410,6 +419,7 @@ fn list_tree(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     if scope.verb() == "list_states" {
         return tree.sls_names(&environment).map(list_of).map_err(failed);
     }
+
     let paths = tree.list(&environment).map_err(failed)?;
     let prefix = arguments.text_or(1, "prefix", "");
     let paths =
@@ -447,6 +457,7 @@ fn match_filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let lookup = arguments.needed(0, "lookup")?;
     let mut matcher = scope.renderer.matcher();
     matcher.id = arguments.text_or(2, "minion_id", &matcher.id);
+
     for (target, value) in pairs(&lookup) {
         if matcher
             .matches(&arguments.text_or(1, "tgt_type", "compound"), &text(&target), ":")

@@ -34,10 +34,12 @@ impl Object for Names {
         if key == NAMES {
             return Some(Value::from_dyn_object(Arc::clone(self)));
         }
+
         // Most lookups are for these, and the environment finds them faster.
         if [rewrite::CHANGEABLE, rewrite::ITERABLE, rewrite::ISOLATED].contains(&key) {
             return None;
         }
+
         let given = self
             .given
             .iter()
@@ -55,18 +57,21 @@ pub(super) fn add(jinja: &mut Environment<'_>) {
     });
     jinja.add_function(rewrite::LOAD, |kind: String, text: String| filters::read(&kind, &text));
     jinja.add_function(rewrite::VARIADIC, |inner: Value| Value::from_object(Variadic(inner)));
+
     jinja.add_function(rewrite::ITERABLE, |value: Value| {
         if let Some(renderer) = super::current_renderer() {
             renderer.0.untrusted.follow_characters(&value);
         }
         if value.is_none() { Err(error("None is not iterable")) } else { Ok(value) }
     });
+
     jinja.add_function(rewrite::ACYCLIC, |namespace: Value, value: Value| {
         check_acyclic(&namespace, &value).map(|()| value)
     });
     jinja.add_filter(rewrite::PERCENT, percent);
     jinja.add_function("raise", |message: String| Err::<Value, _>(error(message)));
     jinja.add_function("cycler", |items: Rest<Value>| minijinja_contrib::globals::cycler(items.0));
+
     for (name, ordered) in [("dict", false), ("odict", true)] {
         jinja.add_function(name, move |mut values: Rest<Value>, named: Kwargs| {
             values.push(named.into());
@@ -81,6 +86,7 @@ fn percent(left: Value, right: Value) -> Result<Value, Error> {
         if !right.is_true() {
             return Err(error("modulo by zero"));
         }
+
         if let (true, Some(a), Some(b)) =
             (left.is_integer() && right.is_integer(), left.as_i64(), right.as_i64())
         {
@@ -88,10 +94,12 @@ fn percent(left: Value, right: Value) -> Result<Value, Error> {
             let b = i128::from(b);
             return Ok((((a % b + b) % b) as i64).into());
         }
+
         let a = f64::try_from(left)?;
         let b = f64::try_from(right)?;
         return Ok((a - b * (a / b).floor()).into());
     };
+
     let mut values = if right.is_tuple() { items(&right) } else { vec![right] };
     let mut parts: Vec<String> = pattern.split("%%").map(str::to_owned).collect();
     let conversions = parts.iter().flat_map(|part| part.split('%').skip(1));
@@ -103,6 +111,7 @@ fn percent(left: Value, right: Value) -> Result<Value, Error> {
             *value = repr(value).into();
         }
     }
+
     parts.iter_mut().for_each(|part| *part = part.replace("%r", "%s"));
     format(FormatStyle::Printf, &parts.join("%%"), &values).map(Value::from)
 }

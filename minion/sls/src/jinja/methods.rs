@@ -14,6 +14,7 @@ pub(super) fn call(
     let Some(own) = value.as_str() else {
         return unknown_method_callback(state, value, method, values);
     };
+
     let arguments = Arguments::of(values);
     let width = || arguments.number(0, "width", 0);
     let fill = || arguments.text_or(1, "fillchar", " ");
@@ -124,8 +125,10 @@ fn split<'a>(own: &'a str, arguments: &Arguments, from_end: bool) -> Result<Vec<
             parts
         }
     };
+
     if from_end {
         parts.reverse();
     }
+
     Ok(parts)
 }

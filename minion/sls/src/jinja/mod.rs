@@ -245,6 +245,7 @@ impl Renderer {
         if encrypted::is_sops(source) {
             return self.sops_document(path, source);
         }
+
         let first = source.lines().next().unwrap_or_default();
         let usual = self.option("renderer");
         let (pipe, source) = match first.strip_prefix("#!").filter(|pipe| !pipe.starts_with('/')) {
@@ -256,6 +257,7 @@ impl Renderer {
         let Some(((pipe, _), keys)) = before_gpg.zip(self.0.host.decrypter()) else {
             return self.through(pipe, file);
         };
+
         encrypted::gpg(
             self.tagging()
                 .through(pipe, Foreign { source: &provenance::tagged(source), ..file })?,
@@ -363,6 +365,7 @@ impl Renderer {
     ) -> Result<Rendered, Error> {
         let mut names = self.names(environment, &self.0.pillar_of_sls);
         names.extend([("sls".into(), sls.into()), ("proxy".into(), map_of::<&str>([]))]);
+
         if !path.is_empty() {
             let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
             let spellings =
@@ -373,6 +376,7 @@ impl Renderer {
                 environment::own_place(path).map(|(name, value)| (name.into(), value.into())),
             );
         }
+
         names.extend(pairs(given));
         self.render(environment, "jinja_sls_env", path, source, names)
     }
@@ -407,6 +411,7 @@ impl Renderer {
         let syntax = own.unwrap_or_else(|| self.option(syntax));
         let settings =
             Settings::new(environment, &syntax, self.option("allow_undefined").is_true());
+
         let jinja = self.environment(settings.map_err(|cause| at(1).refuse(cause))?);
         let kept =
             self.0.compiled.keeps(environment, path, &source).then(|| jinja.get_template(path));
@@ -418,22 +423,26 @@ impl Renderer {
                 rewrite::rewrite(&source).map_err(|(line, cause)| at(line).refuse(cause))?;
             jinja.template_from_named_str(path, &rewritten)
         };
+
         let names = globals::Names { given: names, jinja: Arc::clone(&jinja) };
         if RENDERERS.with_borrow(Vec::len) == DEPTH_MAX {
             return Err(
                 at(1).refuse(format!("templates render each other more than {DEPTH_MAX} deep"))
             );
         }
+
         RENDERERS.with_borrow_mut(|renderers| renderers.push(self.clone()));
         let rendered =
             template.and_then(|template| template.render_with_spans(Value::from_object(names)));
         RENDERERS.with_borrow_mut(Vec::pop);
         let (mut text, spans) = rendered.map_err(|error| environment::located(&error, path))?;
+
         // Jinja drops the last line break of every template, and Salt puts that of the outermost
         // one back.
         if source.ends_with('\n') {
             text.push('\n');
         }
+
         Ok(Rendered::new(path, text, spans))
     }
 

@@ -112,6 +112,7 @@ fn fitting_outline(text: &str, gaps: &[Gap], data: &Value) -> Option<Value> {
         outline += &stands.placeholder(gap.start);
         done = gap.end;
     }
+
     outline += &text[done..];
     if has_alias(text, gaps, &outline) {
         return None;
@@ -154,9 +155,11 @@ impl Document {
                 gaps.push((span, Stands::ForAnything));
                 continue;
             }
+
             let within_text = |part: Range<usize>| span.start + part.start..span.start + part.end;
             gaps.extend(found.into_iter().map(|part| (within_text(part), Stands::ForScalar)));
         }
+
         if let Some(outline) = fitting_outline(text, &gaps, &self.data) {
             distrust_printed_values(&outline, &self.data, untrusted);
             return Ok(());
@@ -174,6 +177,7 @@ impl Document {
     pub(crate) fn check_includes(&self) -> Result<(), Error> {
         let Some(includes) = get(&self.data, INCLUDE) else { return Ok(()) };
         let Some(outline) = self.outline() else { return Ok(()) };
+
         // The rest of the file need not be YAML without what was printed there.
         let section =
             outline.split_inclusive('\n').collect::<Vec<_>>()[include_lines(&outline)].concat();
@@ -182,6 +186,7 @@ impl Document {
         if written.is_some_and(|written| fits(&written, &includes)) {
             return Ok(());
         }
+
         Err(self.place(&[INCLUDE]).refuse(
             "an expression adds to 'include': write its entries out at the head of the file, \
              and print grains with `| json`",
@@ -196,6 +201,7 @@ impl Document {
         {
             return Ok(());
         }
+
         Err(self.place(&[]).refuse(
             "an expression adds to the top file: write targets and entries without macros, \
              and print grains with `| json`",
@@ -221,6 +227,7 @@ impl Document {
             }
             done = end;
         }
+
         (done > 0).then(|| outline + &text[done..])
     }
 }
@@ -248,6 +255,7 @@ fn fits(written: &Value, data: &Value) -> bool {
     if let Some(pattern) = written.as_str().filter(|text| text.contains(PLACEHOLDER)) {
         return fits_pattern(pattern, data);
     }
+
     match (written.kind(), data.kind()) {
         _ if written.len() != data.len() => false,
         (ValueKind::Map, ValueKind::Map) => pairs(written)

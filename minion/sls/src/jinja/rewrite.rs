@@ -41,6 +41,7 @@ pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
             format!("a template has at most {BRANCHES_MAX} elif: look the value up in a map"),
         ));
     }
+
     let mut out = String::with_capacity(source.len() * 2);
     let mut endings = Vec::new();
     let mut done = 0;
@@ -50,6 +51,7 @@ pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
         done = start
             + piece(&source[start..], &mut out, &mut endings).map_err(|cause| (line(), cause))?;
     }
+
     Ok(out + &source[done..])
 }
 
@@ -78,6 +80,7 @@ fn piece(source: &str, out: &mut String, endings: &mut Vec<String>) -> Result<us
         }
         _ => 1,
     };
+
     out.push_str(&source[..verbatim]);
     Ok(verbatim)
 }
@@ -130,6 +133,7 @@ impl<'a> Tag<'a> {
             let space = &source[at..start];
             let rest = &source[start..];
             let first = rest.chars().next().ok_or("a tag has no end")?;
+
             let signed = rest.starts_with(['-', '+']) && rest[1..].starts_with(end);
             if depth == 0 && (signed || rest.starts_with(end)) {
                 let close = &rest[..if signed { 3 } else { 2 }];
@@ -140,17 +144,20 @@ impl<'a> Tag<'a> {
                     whole: &source[..start + close.len()],
                 });
             }
+
             let (kind, length) = token(first, rest)?;
             match first {
                 '(' | '[' | '{' => depth += 1,
                 ')' | ']' | '}' => depth -= 1,
                 _ => {}
             }
+
             if tokens.len() == TOKENS_MAX {
                 return Err(format!(
                     "a tag has at most {TOKENS_MAX} tokens: load large data with import_yaml"
                 ));
             }
+
             tokens.push(Token { kind, text: &rest[..length], space });
             at = start + length;
         }
@@ -237,6 +244,7 @@ impl<'a> Tag<'a> {
                     .min();
                 let (name, options) = tokens.split_at(end.unwrap_or(tokens.len()));
                 let name = template_name(&name[1..], position(options, "without").is_none());
+
                 // What the included file sets stays in a scope of its own.
                 self.with(&format!("with %}}{{% include {name}{} %}}{{% endwith", plain(options)))
             }
@@ -254,6 +262,7 @@ fn begin_macro(tokens: &[Token], after: &str, endings: &mut Vec<String>) -> Stri
         endings.push("endmacro".into());
         return expression(tokens);
     };
+
     endings.push(format!("endmacro %}}{{% set {0} = {VARIADIC}({0})", name.text));
     let comma = if ["(", ","].contains(&last.text) { "" } else { ", " };
     format!("{}{comma}varargs=none, kwargs=none)", expression(&tokens[..tokens.len() - 1]))
@@ -284,12 +293,14 @@ fn token(first: char, rest: &str) -> Result<(Kind, usize), String> {
                     .find(|c: char| !c.is_ascii_alphanumeric() && c != '_')
                     .unwrap_or(fraction.len());
             }
+
             // The sign of an exponent belongs to the number.
             if rest[..length].ends_with(['e', 'E']) && rest[length..].starts_with(['+', '-']) {
                 let exponent = &rest[length + 1..];
                 length +=
                     1 + exponent.find(|c: char| !c.is_ascii_digit()).unwrap_or(exponent.len());
             }
+
             (Kind::Number, length)
         }
         c => {
@@ -350,11 +361,13 @@ fn expression(tokens: &[Token]) -> String {
             }
             _ => true,
         });
+
         out.extend(token.space.chars().map(|space| if space.is_ascii() { space } else { ' ' }));
         let mut open = |begin: &str, end| {
             out.push_str(begin);
             brackets.push(end);
         };
+
         match (token.kind, token.text) {
             (Kind::Sign, "[") if !after_value => open(&format!("{CHANGEABLE}(["), "])"),
             (Kind::Sign, "{") if !after_value => open(&format!("{CHANGEABLE}({{"), "})"),
@@ -390,8 +403,10 @@ fn expression(tokens: &[Token]) -> String {
             }
             (_, text) => out.push_str(text),
         }
+
         at += 1;
     }
+
     out
 }
 
@@ -404,6 +419,7 @@ fn slice_bounds(tokens: &[Token]) -> Option<(String, usize)> {
         bounds.push(&rest[..colon]);
         rest = &rest[colon + 1..];
     }
+
     let argument =
         |bound: &&[Token]| if bound.is_empty() { "none".into() } else { expression(bound) };
     let arguments = || bounds.iter().chain([&rest]).map(argument).collect::<Vec<_>>().join(",");
@@ -423,6 +439,7 @@ fn method_name<'a>(tokens: &[Token<'a>]) -> Option<&'a str> {
     else {
         return None;
     };
+
     let name = &text[1..text.len() - 1];
     let is_word = |part: &str| {
         part.starts_with(char::is_alphabetic)
@@ -444,6 +461,7 @@ fn end_of_operand(tokens: &[Token], start: usize) -> usize {
         }
         at
     };
+
     let mut at = group(start);
     while let Some(token) = tokens.get(at).filter(|token| token.kind == Kind::Sign) {
         at = match token.text {
@@ -452,5 +470,6 @@ fn end_of_operand(tokens: &[Token], start: usize) -> usize {
             _ => break,
         };
     }
+
     at.min(tokens.len())
 }

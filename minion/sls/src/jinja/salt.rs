@@ -56,6 +56,7 @@ impl Salt {
         if transforms(function) {
             super::secrets::follow(None, values, &result);
         }
+
         // Only the minion's own entry: otherwise one minion could make the pillar of all others
         // fail.
         if MINE_FUNCTIONS.contains(&function)
@@ -74,11 +75,13 @@ impl Salt {
                 &arguments,
             );
         }
+
         let host = &self.renderer.0.host;
         if !host.has(function) {
             let what = format!("the execution function '{function}'");
             return Err(crate::Error::not_built_in(Feature::Function, what).into_jinja());
         }
+
         if arguments
             .by_place
             .iter()
@@ -87,6 +90,7 @@ impl Salt {
         {
             return Err(error(format!("an argument of {function} is undefined")));
         }
+
         let mut call = Invocation {
             function: function.into(),
             arguments: arguments.by_place.iter().map(to_json).collect(),
@@ -96,9 +100,11 @@ impl Salt {
                 .map(|(name, value)| (name.clone(), to_json(value)))
                 .collect(),
         };
+
         if catalog::has(function, Flag::NoShellInTemplates) {
             call.keywords.entry("python_shell").or_insert(false.into());
         }
+
         match host.call(call) {
             Ok(value) => Ok(from_json(&value, false)),
             Err(cause) => Err(cause.with_context(&format!("{function}: ")).into_jinja()),

@@ -36,6 +36,7 @@ pub(super) fn add(jinja: &mut Environment<'static>) {
             crate::Error::new(ErrorKind::MissingSecret, message).into_jinja()
         })
     });
+
     jinja.set_unknown_method_callback(|state, value, method, values| {
         let result = if method == rewrite::SLICE {
             slice(state, value, values)
@@ -44,6 +45,7 @@ pub(super) fn add(jinja: &mut Environment<'static>) {
         };
         result.inspect(|result| follow(Some(value), values, result))
     });
+
     let plain = Arc::new(jinja.clone());
     for name in OTHER_FILTERS {
         let plain = Arc::clone(&plain);
@@ -51,6 +53,7 @@ pub(super) fn add(jinja: &mut Environment<'static>) {
             if named.args().next().is_some() {
                 values.push(named.into());
             }
+
             plain.empty_state().apply_filter(name, &values).inspect(|result| {
                 follow(None, &values, result);
                 if let Some(subject) = values.first() {
@@ -81,6 +84,7 @@ pub(super) fn follow_collection(filter: &str, subject: &Value, result: &Value) {
     ) {
         return;
     }
+
     if let Some(renderer) = current_renderer() {
         renderer.0.untrusted.follow_collection(subject, result);
     }
@@ -94,7 +98,9 @@ fn slice(state: &State<'_, '_>, value: &Value, bounds: &[Value]) -> Result<Value
         ("stop", bound(1)),
         ("step", bound(2)),
     ]);
+
     let sliced = state.env().compile_expression("value[start:stop:step]")?.eval(names);
+
     // Without the place, which is that of this expression.
     sliced.map_err(|cause| environment::from_jinja(&cause).into_jinja())
 }

@@ -19,6 +19,7 @@ pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
         Some(pipe) => (pipe, &source[first.len()..]),
         None => ("jinja|yaml", source.as_str()),
     };
+
     let has_jinja = ["{{", "{%", "{#"].iter().any(|mark| source.contains(mark));
     let plain = || Rendered::new(path, source.into(), Vec::new());
     match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {

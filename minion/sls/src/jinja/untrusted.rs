@@ -95,11 +95,13 @@ impl Untrusted {
         if self.lock().texts.is_empty() {
             return false;
         }
+
         let is_derived = |input: &str| {
             let mut noted = self.lock();
             if noted.texts.contains(input.trim_matches(' ')) {
                 return true;
             }
+
             // The output of a macro is the author's, as long as the untrusted texts within it can
             // still be found.
             let is_kept = |range: Range<usize>| {
@@ -185,6 +187,7 @@ impl Noted {
             if ignored_len > 0 && text[range.clone()].trim().len() == ignored_len {
                 return;
             }
+
             // Joining at once keeps the list short for texts that overlap in thousands of ways.
             match found.last_mut() {
                 Some(last) if range.start < last.end && last.start < range.end => {
@@ -193,12 +196,15 @@ impl Noted {
                 _ => found.push(range),
             }
         };
+
         for hit in self.finder.iter().flat_map(|finder| finder.find_overlapping_iter(text)) {
             note(hit.range());
         }
+
         for own in self.texts.iter().skip(indexed(&self.finder)) {
             text.match_indices(own.as_str()).for_each(|(start, _)| note(start..start + own.len()));
         }
+
         join_overlapping(found)
     }
 }
@@ -207,10 +213,12 @@ impl Noted {
 /// printed.
 fn has_syntax(text: &str) -> bool {
     let text = text.trim_matches(' ');
+
     // These add nothing, and authors print them too.
     if ["-", "[]", "{}"].contains(&text) {
         return false;
     }
+
     let is_break = |c: char| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}');
     text.contains(is_break)
         || text.contains([',', '[', ']', '{', '}', '\'', '"', '\\', '#'])

@@ -29,6 +29,7 @@ impl Visit<'_> {
     pub(super) fn reason_to_skip(&mut self) -> Result<Option<String>, Halt> {
         let state = self.state;
         let mut answers = Vec::new();
+
         let excluded = state.list("cmd_opts_exclude");
         let options =
             COMMAND_OPTIONS.into_iter().filter(|name| !excluded.contains(&(*name).into()));
@@ -42,6 +43,7 @@ impl Visit<'_> {
                     "{name} is an empty list: name a command, or leave it out"
                 )));
             }
+
             // What is neither a command nor a function, `unless: true` too, ends an `onlyif`, and
             // voids an `unless` that it ends.
             let usable = |entry: &Value| entry.as_str().is_some() || get(entry, "fun").is_some();
@@ -52,22 +54,26 @@ impl Visit<'_> {
                 }
                 _ => Vec::new(),
             };
+
             if !entries.is_empty() {
                 let holds = self.all_hold(&entries, &options)?.unwrap_or(skips_if);
                 answers.push((holds == skips_if, format!("{name} condition is {holds}")));
             }
         }
+
         if let Some(creates) = state.chunk.get("creates").filter(|creates| !creates.is_none()) {
             let mut exist = true;
             for path in items(creates) {
                 exist = exist && self.value(Call::Exists(text(&path)))? == true;
             }
+
             let comment = creates.as_str().map_or_else(
                 || "All files in creates exist".into(),
                 |path| format!("{path} exists"),
             );
             answers.push((exist, if exist { comment } else { "Creates files not found".into() }));
         }
+
         let (skips, comments): (Vec<bool>, Vec<String>) = answers.into_iter().unzip();
         Ok(skips.contains(&true).then(|| comments.join("\n")))
     }
@@ -88,10 +94,12 @@ impl Visit<'_> {
                         .as_bool()
                 }
             };
+
             if holds != Some(true) {
                 return Ok(holds);
             }
         }
+
         Ok(Some(true))
     }
 
@@ -104,6 +112,7 @@ impl Visit<'_> {
                 name => drop(call.keywords.insert(name.into(), to_json(&value))),
             }
         }
+
         call.arguments
             .iter_mut()
             .chain(call.keywords.values_mut())

@@ -147,6 +147,7 @@ impl Run {
             if self.step == self.low.steps.len() && !self.listening {
                 self.add_listeners();
             }
+
             let step = self.low.steps.get(self.step)?;
             let started = *self.started.get_or_insert(now);
             let state = self.low.states[step.state].clone();
@@ -155,6 +156,7 @@ impl Run {
                 Ok(done) => done,
                 Err(call) => return Some(*call),
             };
+
             let commands = visit.commands;
             self.finish(Finished {
                 state,
@@ -186,6 +188,7 @@ impl Run {
                 && step.needs.iter().all(|(_, state)| self.positions.contains_key(state))
                 && matches!(self.verdict(step), requisites::Verdict::Run)
         };
+
         self.low.steps[self.step..]
             .iter()
             .take_while(certain)
@@ -208,12 +211,14 @@ impl Run {
             self.trials.insert(state, finished.report);
             return;
         }
+
         if finished.report.is_failure()
             && !self.options.test
             && finished.state.flag("failhard").unwrap_or(self.options.failhard)
         {
             self.step = self.low.steps.len();
         }
+
         self.positions.insert(state, self.finished.len());
         self.finished.push(finished);
     }

@@ -44,20 +44,24 @@ impl Run {
         {
             return Verdict::Skip(self.blocked(step));
         }
+
         if of(&[Onchanges, OnchangesAny, Prereq])
             .iter()
             .any(|other| changed(other) && other.report.skip_req)
         {
             return skip("State was not run because requisites were skipped by another state");
         }
+
         if none(&[Prereq], &|other| other.report.result.is_none()) {
             return skip("No changes detected");
         }
+
         // Where only some of the prereqs would change something, Salt looks at no further
         // requisite.
         if of(&[Prereq]).iter().any(succeeded) {
             return Verdict::Run;
         }
+
         // A state that failed only by its own requisites does not outweigh one that succeeded.
         let none_failed = |kind| {
             of(&[kind]).iter().any(succeeded)
@@ -69,6 +73,7 @@ impl Run {
         if none(&[Onchanges, OnchangesAny], &changed) {
             return skip("State was not run because none of the onchanges reqs changed");
         }
+
         let watched = of(&[Watch, WatchAny])
             .into_iter()
             .filter(|other| changed(other) && !other.report.skip_req);
@@ -90,6 +95,7 @@ impl Run {
                 if *kind == Prereq {
                     return Some(Awaited { state, report: self.trials.get(at)?, ran: true });
                 }
+
                 self.result_of(*at).map(|finished| Awaited {
                     state,
                     report: &finished.report,
@@ -105,6 +111,7 @@ impl Run {
         if let Some(trial) = self.trials.get(&step.state) {
             return StateResult { result: trial.result, ..StateResult::failure(&trial.comment) };
         }
+
         let awaited = self.awaited(step, &[Require, RequireAny, Watch, WatchAny, Prereq]);
         let failed = awaited.iter().filter(|other| other.report.is_failure());
         let names: BTreeSet<String> =

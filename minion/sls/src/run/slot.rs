@@ -47,6 +47,7 @@ fn parse(text: &str) -> Option<Slot> {
     let (function, rest) = text.strip_prefix("__slot__:salt:")?.split_once('(')?;
     let mut call = Invocation { function: function.trim().into(), ..Invocation::default() };
     let mut letters = rest.chars();
+
     let mut name = None;
     let mut word = String::new();
     let mut depth = 0;
@@ -70,6 +71,7 @@ fn parse(text: &str) -> Option<Slot> {
             }
         }
     }
+
     let (path, suffix) = letters.as_str().split_once('~').unwrap_or((letters.as_str(), ""));
     Some(Slot {
         call,

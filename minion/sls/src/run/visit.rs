@@ -58,6 +58,7 @@ impl<'a> Visit<'a> {
                 _ => (self.with_retries(Some(&changed))?, true),
             },
         };
+
         if self.run.options.test {
             // Conditions were asked of the host as it is, not as earlier states would leave it.
             let premature = self.skipped
@@ -70,6 +71,7 @@ impl<'a> Visit<'a> {
                 report.may_run = true;
             }
         }
+
         Ok((report, ran))
     }
 
@@ -98,6 +100,7 @@ impl<'a> Visit<'a> {
         };
         let attempts = if retry.is_none() || self.test() { 1 } else { number("attempts", 2) };
         let until = setting("until").is_none_or(|until| until.is_true());
+
         let [interval, splay] =
             [number("interval", 30), number("splay", 0)].map(Duration::from_secs);
         let mut history = String::new();
@@ -111,6 +114,7 @@ impl<'a> Visit<'a> {
             if attempt >= attempts || report.result == Some(until) {
                 return Ok(StateResult { comment: history + &report.comment, ..report });
             }
+
             let result = text(&data::Value::from(report.result));
             let comment = report.comment;
             history += &format!(
@@ -130,6 +134,7 @@ impl<'a> Visit<'a> {
             None => self.call_function(changed)?,
         };
         let checks = self.state.list("check_cmd");
+
         // A change that was only foretold cannot be checked.
         if !checks.is_empty()
             && report.result.is_some()
@@ -142,6 +147,7 @@ impl<'a> Visit<'a> {
                 if passed { "succeeded" } else { "failed" }
             );
         }
+
         Ok(report)
     }
 
@@ -154,6 +160,7 @@ impl<'a> Visit<'a> {
         {
             self.fill_slots(value)?;
         }
+
         match self.outcomes.next() {
             Some(Outcome::State(report)) => Ok(report.clone()),
             Some(Outcome::Value(value)) => Err(Halt::Failed(value.to_string())),

@@ -45,8 +45,10 @@ impl Alphabet {
                     );
                 }
             }
+
             at = end;
         }
+
         found
     }
 
@@ -65,6 +67,7 @@ impl Alphabet {
                     at += 1;
                 }
             }
+
             let value = self.value(*text.get(at)?)?;
             at += 1;
             Some((at - 1, value))
@@ -91,6 +94,7 @@ impl Alphabet {
                 offset += text.len() + chunk.invalid().len();
             }
         }
+
         found
     }
 

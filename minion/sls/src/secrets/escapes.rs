@@ -54,6 +54,7 @@ impl Notation {
                 Meaning::Byte(byte) => bytes.push(byte),
             }
         }
+
         has_escape.then_some(bytes)
     }
 
@@ -84,6 +85,7 @@ impl Notation {
             let start = source_of_byte(range.start).start;
             sources.push(start..source_of_byte(range.end - 1).end);
         }
+
         sources
     }
 

@@ -132,6 +132,7 @@ impl Secrets {
                     if map.contains_key(&key) {
                         key = key.replacen(MASK, &format!("(secret {})", map.len() + 1), 1);
                     }
+
                     while map.contains_key(&key) {
                         key.push('_');
                     }
@@ -155,8 +156,10 @@ impl Secrets {
         if went_in.is_empty() {
             return;
         }
+
         let after = texts(result);
         after.iter().for_each(|text| self.hide_folded(text));
+
         if !went_in.is_subset(&self.squeezed_finds(&after.join("\0"))) {
             let public = self.mask(&before);
             let made: Vec<String> =
@@ -186,6 +189,7 @@ impl Secrets {
         if text.contains('?') || !text.is_ascii() {
             found.extend(search_without(&finder, text.as_bytes(), is_filler_or_lossy));
         }
+
         join_overlapping(
             found
                 .into_iter()
@@ -231,6 +235,7 @@ fn search(finder: &AhoCorasick, text: &[u8], layers: usize) -> Vec<Range<usize>>
             found.extend(alphabet.search(text, &|decoded| search(finder, decoded, inner_layers)));
         }
     }
+
     found
 }
 
@@ -276,11 +281,13 @@ fn spellings(text: &str) -> Vec<String> {
     all.extend(
         text.lines().map(str::trim).filter(|line| !line.starts_with(ARMOUR)).map(str::to_owned),
     );
+
     // Without its fillers this text is too short to look for, so the quoting of YAML, SQL and
     // shells has to be spelled out.
     if squeeze(text).len() < SECRET_CHARS_MIN {
         all.extend(["''", r#"'"'"'"#, r"'\''"].map(|quote| text.replace('\'', quote)));
     }
+
     // An encoding without some of these characters leaves the ASCII ones.
     let ascii_parts: Vec<String> = all
         .iter()

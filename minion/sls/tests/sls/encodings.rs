@@ -67,6 +67,7 @@ fn serializations(text: &str) -> Vec<String> {
         json!({"default_flow_style": false, "width": 20}),
         json!({"ensure_ascii": true}),
     ];
+
     let mut written = vec![saltern_sls::data::text(&data), format!("{text:?}")];
     for serializer in SERIALIZERS {
         let options = options.iter().filter_map(|options| options.as_object());

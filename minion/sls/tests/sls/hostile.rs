@@ -59,6 +59,7 @@ pub fn pillar_with(path: &str, text: &str, x: &str) -> Result<Value, String> {
         ("keys.yaml", "key: <own>"),
         (path, text),
     ];
+
     let files =
         Files(files.into_iter().map(|(path, text)| (path.into(), armoured(text))).collect());
     let [grains, pillar, options] =
@@ -157,6 +158,7 @@ fn only_messages_that_stand_in_the_tree_are_decrypted() {
             "{got:?}"
         );
     }
+
     let folded = "#!yaml|gpg\na: '-----BEGIN PGP MESSAGE----- own -----END PGP\n  MESSAGE-----'";
     assert_eq!(pillar_with("a.sls", folded, ""), Ok(json!({"a": "OWN"})));
     let imports = "{% import_yaml 'keys.yaml' as keys %}a: {{ keys.key | json }}";
@@ -179,6 +181,7 @@ fn a_file_of_sops_names_no_server() {
         ))
     };
     assert_eq!(check("key_groups: [pgp: [fp: x]]"), Ok(()));
+
     for more in [
         "hc_vault: [vault_address: x]",
         "key_groups: [gcp_kms: [a]]",

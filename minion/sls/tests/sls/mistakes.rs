@@ -153,6 +153,7 @@ fn no_chain_overflows_the_stack_of_a_rendering() {
             thread.spawn(move || compile(&[("a.sls", &text)]).err().unwrap_or_default());
         compiling.expect("a thread").join().expect("it ends")
     };
+
     let branches = |count| format!("{{% if a %}}{}{{% endif %}}", "{% elif a %}".repeat(count));
     assert!(error(branches(5_000)).contains("a.sls:1"));
     assert!(error(branches(5_001)).contains("elif: look the value up in a map"));

@@ -65,6 +65,7 @@ fn a_grain_that_was_read_as_yaml_sets_no_other_key_when_it_is_printed_again() {
         accepted.extend(pillar.ok().filter(|pillar| pillar.get("team").is_some()).map(|_| text));
         assert_eq!(pillar_with("a.sls", text, "debian"), Ok(json!({"host": "debian"})), "{text}");
     }
+
     assert!(accepted.is_empty(), "{accepted:#?}");
 }
 

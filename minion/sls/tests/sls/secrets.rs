@@ -39,6 +39,7 @@ fn what_is_made_of_a_secret_is_masked() {
                 s.encode()|base64_encode '%.9s'%s '{:.9}'.format(s) 'text'|hmac_compute(s) \
                 ('a'~s)|base64_encode|reverse [s] [s]|map('upper')|join {'a':s}|urlencode \
                 {'a':s}|json|sha1 salt.hashutil.sha256_digest(s)";
+
     for expression in made.split(' ') {
         let shown = shown("Zebra7Quartz<b>\"'\\ ünd Marmot9", expression);
         assert!(
@@ -46,6 +47,7 @@ fn what_is_made_of_a_secret_is_masked() {
             "{expression}: {shown}"
         );
     }
+
     assert_eq!(shown("Zebra7Quartz #9", "'Zebra7Quartz'"), MASK, "what YAML leaves of it");
     assert_eq!(shown(r#"{"key": "Zebra7Quartz"}"#, "(s | load_json).key"), MASK);
 }
@@ -83,6 +85,7 @@ fn a_target_is_undecided_where_a_mask_hides_the_answer() {
     secrets.give([("s".into(), r#"{"env": "production"}"#.into())].into());
     let mut pillar = json!({"env": "production", "tags": ["production", "eu"], "by": {"production": 1}, "role": "db"});
     secrets.mask_json(&mut pillar);
+
     for (expression, expect) in [
         ("not I@env:production", None),
         ("J@env:.secret", None),

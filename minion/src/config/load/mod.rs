@@ -67,10 +67,12 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
             id_of_host(hostname).ok_or_else(|| refuse("id", &"this host has no name; set id"))?
         }
     };
+
     let mut config = Config { id_is_hostname: keys.id.is_none(), ..Config::new(id) };
     config.states = states::settings(&keys).map_err(|(key, cause)| refuse(key, &cause))?;
     config.startup =
         super::startup::StartupSettings::of(&keys).map_err(|(key, cause)| refuse(key, &cause))?;
+
     for text in keys.master.iter().flat_map(|master| master.texts()) {
         let address = Address::parse(&text, Some(SESSION_PORT_DEFAULT))?;
         if address.port() == 0 {
@@ -79,10 +81,12 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
                 &format!("{address} has port 0; masters listen on {SESSION_PORT_DEFAULT}"),
             ));
         }
+
         if !config.masters.contains(&address) {
             config.masters.push(address);
         }
     }
+
     if let Some(value) = &keys.publish_port {
         config.publish_port = PublishPort::parse(value, &config.masters)
             .map_err(|cause| refuse("publish_port", &cause))?;
@@ -91,12 +95,14 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
         config.ca_fingerprint =
             Some(text.trim().parse().map_err(|error| refuse("ca_fingerprint", &error))?);
     }
+
     if let Some(dir) = keys.data_dir {
         if !Path::new(&dir).is_absolute() {
             return Err(refuse("data_dir", &format!("{dir:?} is not an absolute path")));
         }
         config.data_dir = dir.into();
     }
+
     if let Some(functions) = keys.mine_functions {
         config.mine_functions =
             mine_functions(functions).map_err(|cause| refuse("mine_functions", &cause))?;
@@ -105,6 +111,7 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
         config.mine_interval =
             (minutes > 0).then(|| Duration::from_secs(minutes.saturating_mul(60)));
     }
+
     if let Some(grains) = keys.grains {
         if let Some(name) = grains::FIXED.iter().find(|name| grains.contains_key(**name)) {
             return Err(refuse(
@@ -114,6 +121,7 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
         }
         config.grains = grains;
     }
+
     for (key, label, slot) in
         [("region", keys.region, &mut config.region), ("zone", keys.zone, &mut config.zone)]
     {
@@ -128,9 +136,11 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
             None => {}
         }
     }
+
     if let Some(standby) = keys.standby {
         config.standby = standby;
     }
+
     let spans = [
         ("ping_interval_ms", keys.ping_interval_ms, &mut config.ping_interval),
         ("ping_timeout_ms", keys.ping_timeout_ms, &mut config.ping_timeout),
@@ -142,6 +152,7 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
         ("dial_timeout_ms", keys.dial_timeout_ms, &mut config.dial_timeout),
         ("standby_delay_ms_max", keys.standby_delay_ms_max, &mut config.standby_delay_max),
     ];
+
     for (key, value, slot) in spans {
         match value {
             // Below a few milliseconds scheduling alone looks like a dead master; an hour is never
@@ -156,6 +167,7 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
             None => {}
         }
     }
+
     // A master drops a session that is silent for 20 s.
     if config.ping_interval > Duration::from_secs(10) {
         let ms = config.ping_interval.as_millis();
@@ -164,6 +176,7 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
             &format!("{ms} is out of range: 10 to 10000 milliseconds"),
         ));
     }
+
     if let Some(name) = &keys.tcp_congestion {
         config.tcp_congestion = name.parse().map_err(|error| refuse("tcp_congestion", &error))?;
     }
@@ -187,6 +200,7 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
     if let Some(format) = keys.log_format {
         config.log_format = format;
     }
+
     Ok(config)
 }
 
@@ -221,6 +235,7 @@ fn mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
     let Value::String(name) = name else {
         return Err(format!("{name} is not the name of a function"));
     };
+
     let mut entry = MineFunction {
         function: name.clone(),
         name,
@@ -228,6 +243,7 @@ fn mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
         keywords: Map::new(),
         readers: None,
     };
+
     let keywords = |entry: &mut MineFunction, map: Map| -> Result<(), String> {
         for (key, value) in map {
             match (key.as_str(), value) {
@@ -240,6 +256,7 @@ fn mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
         }
         Ok(())
     };
+
     match body {
         Value::Null => {}
         Value::Object(map) => keywords(&mut entry, map)?,
@@ -261,6 +278,7 @@ fn mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
             entry.arguments.push(other)
         }
     }
+
     entry.readers = MineFunction::take_readers(&mut entry.keywords)
         .map_err(|cause| format!("{}: {cause}", entry.name))?;
     Ok(entry)
@@ -334,8 +352,10 @@ mod tests {
             assert!(text.contains(expect), "{yaml:?}: {text}");
             assert_eq!(text.lines().count(), 1, "{text}");
         }
+
         let text = loaded("", &[("SALTERN_MINION_MASTR", "x")]).expect_err("unknown").to_string();
         assert!(text.contains("SALTERN_MINION_MASTR"), "{text}");
+
         for (name, value, says) in [
             ("SALTERN_MINION_MINE_INTERVAL", "soon", "\"soon\" is not a whole number"),
             ("SALTERN_MINION_STANDBY", "perhaps", "\"perhaps\" is neither true nor false"),
@@ -344,6 +364,7 @@ mod tests {
             let text = loaded("", &[(name, value)]).expect_err(name).to_string();
             assert!(text.contains(says) && text.contains(name), "{text}");
         }
+
         let text = loaded(&"# \n".repeat(1 << 20), &[]).expect_err("too long").to_string();
         assert!(text.contains("the file is longer than "), "{text}");
     }
@@ -358,6 +379,7 @@ mod tests {
                 .fanout_address(&session.parse().expect("an address"), 4505)
                 .to_string()
         };
+
         assert_eq!(fanout("", &[], "gw:14506"), "gw:4505");
         assert_eq!(fanout("publish_port: 5505", &[], "gw:14506"), "gw:5505");
         assert_eq!(fanout("", &[("SALTERN_MINION_PUBLISH_PORT", "5505")], "gw:4506"), "gw:5505");
@@ -438,6 +460,7 @@ mod tests {
                  'G@role:web'\n    - allow_tgt_type: {kind}\n"
             )
         };
+
         let function = loaded(&yaml("compound"), &[]).expect("valid").mine_functions.remove(0);
         assert_eq!(function.readers.map(|readers| readers.to_string()), Some("G@role:web".into()));
         assert!(
@@ -445,6 +468,7 @@ mod tests {
             "the function hears nothing of it: {:?}",
             function.keywords
         );
+
         let text = loaded(&yaml("planet"), &[]).expect_err("no such kind").to_string();
         assert!(text.contains("addr: allow_tgt_type \"planet\" is none of glob"), "{text}");
     }

@@ -33,6 +33,7 @@ pub(super) fn all(
     let files = Side { subject, name: FILES, tree: &subject.files };
     let mut salt = bridge();
     let mut same = 0;
+
     // A Salt that does not start is no difference of the tree.
     salt.request(&first.minion, &Request::Reload, &files).map_err(io::Error::other)?;
     for Rendered { minion, sls } in rendered {
@@ -40,6 +41,7 @@ pub(super) fn all(
             same += usize::from(files.compare(&mut salt, minion, sls, findings)?);
         }
     }
+
     findings.unseen.clear();
     for (function, place) in std::mem::take(&mut findings.foreign) {
         let lacks = salt.request(
@@ -47,6 +49,7 @@ pub(super) fn all(
             &Request::Lacks { function: &function, state: true },
             &files,
         );
+
         if let Ok(Value::String(reason)) | Err(reason) = lacks.map_err(|error| error.to_string()) {
             findings.add(
                 Unknown,
@@ -56,6 +59,7 @@ pub(super) fn all(
             );
         }
     }
+
     let pillar = Side { subject, name: PILLAR, tree: &subject.pillar };
     let mut salt = bridge();
     for minion in subject.minions {
@@ -63,6 +67,7 @@ pub(super) fn all(
             same += usize::from(pillar.compare(&mut salt, minion, sls, findings)?);
         }
     }
+
     Ok(same)
 }
 
@@ -76,16 +81,20 @@ impl Side<'_> {
         findings: &mut Findings,
     ) -> io::Result<bool> {
         let Some((path, source)) = self.tree.sls(BASE, sls)? else { return Ok(false) };
+
         // The keys are on the masters.
         if source.lines().next().is_some_and(|first| first.ends_with("gpg"))
             || source.contains("\nsops:\n")
         {
             return Ok(false);
         }
+
         let renderer = Renderer::new(self.tree.clone(), self.subject.host.clone(), minion);
         let ours = renderer.document(BASE, sls, &path, &source, &data::Value::UNDEFINED);
+
         // Templates change the pillar, and both sides are to begin each SLS with the same one.
         salt.forget_minion();
+
         let request = Request::Render {
             environment: BASE,
             sls,
@@ -93,6 +102,7 @@ impl Side<'_> {
             source: &source,
             names: Value::Null,
         };
+
         let head = Place { file: path.clone(), line: 1 };
         let is_unseen = self.name == FILES && findings.unseen.contains(&path);
         let (kind, place, how) = match (salt.request(minion, &request, self), ours) {
@@ -127,9 +137,11 @@ impl Side<'_> {
             ),
             (_, Err(_)) => return Ok(false),
         };
+
         if !findings.names(self.name, &place, &how) {
             findings.add(kind, self.name, &place, format!("for {} {how}", id(minion)));
         }
+
         Ok(false)
     }
 

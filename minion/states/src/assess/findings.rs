@@ -83,12 +83,14 @@ impl Findings {
             let message = "only Salt renders it: --against-salt judges its states";
             self.add(FindingKind::Unknown, FILES, &Place { file, line: 1 }, message);
         }
+
         // An SLS that refuses a highstate is tried alone too.
         let refused: Vec<_> =
             self.all.iter().filter(|found| found.kind == FindingKind::Refused).cloned().collect();
         for found in refused {
             self.all.remove(&Finding { kind: FindingKind::Unknown, ..found });
         }
+
         let count = |kind| self.all.iter().filter(|found| found.kind == kind).count();
         let places = |count| if count == 1 { "1 place".into() } else { format!("{count} places") };
         let wrong = count(FindingKind::Refused) + count(FindingKind::Mismatch);
@@ -110,6 +112,7 @@ impl Findings {
                     .into(),
                 (0, 0, 0, 0) => "Switch: everything is built in.".into(),
             };
+
         let written = |places: BTreeSet<(String, usize)>| {
             places.iter().map(|(file, line)| format!("{file}:{line}")).collect()
         };

@@ -61,6 +61,7 @@ pub fn assess(subject: &Subject<'_>, salt: Option<&dyn Fn() -> Bridge>) -> io::R
     let mut findings = Findings::default();
     let rendered = render::all(subject, &mut findings)?;
     read::all(subject, &mut findings)?;
+
     let same_as_salt =
         salt.map(|bridge| against::all(subject, &rendered, bridge, &mut findings)).transpose()?;
     let sls = render::sls_names(&subject.files)?.len();

@@ -30,6 +30,7 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
             subject.pillar_host.clone(),
             minion,
         ));
+
         for exposure in exposed.unwrap_or_default() {
             findings.add(
                 Exposed,
@@ -39,6 +40,7 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
             );
         }
     }
+
     for (name, tree) in [(FILES, &subject.files), (PILLAR, &subject.pillar)] {
         for file in tree
             .list(BASE)?
@@ -53,6 +55,7 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
             }
         }
     }
+
     for (function, place) in
         subject.own.functions.iter().filter(|(function, _)| subject.host.has(function))
     {
@@ -63,6 +66,7 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
             format!("built-in states and functions go on using the built-in {function}"),
         );
     }
+
     Ok(())
 }
 
@@ -96,6 +100,7 @@ fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &
             let how = format!("masters run {} only with `pillar_host_access: true`", used.name);
             findings.add(Differs, tree, &at(used.line), how);
         }
+
         for used in tag.uses().filter(|used| !host.has(used.name)) {
             let place = at(used.line);
             let what = used.what();
@@ -105,10 +110,12 @@ fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &
             }
             foreign.push((place, what));
         }
+
         if tree == PILLAR && decides_by_grain(&tag) && !findings.has(Exposed, tree, &at(tag.line)) {
             findings.add(Exposed, tree, &at(tag.line), "a grain decides what is rendered here");
         }
     }
+
     if file.ends_with(".sls") {
         let pipe = source
             .lines()
@@ -126,6 +133,7 @@ fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &
             states.map(|used| (at(used.line), format!("the state function '{}'", used.name))),
         );
     }
+
     for (place, what) in foreign {
         if !findings.names(tree, &place, &what) {
             findings.add(Unreached, tree, &place, what);

@@ -28,18 +28,22 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
     for minion in subject.minions {
         all.push(highstate(subject, minion, findings)?);
     }
+
     if all.iter().all(|rendered| rendered.sls.is_empty())
         && subject.files.read(BASE, TOP)?.is_some()
     {
         let message = "no highstate was compiled: name minions that get states with --grains";
         findings.add(Unknown, FILES, &Place { file: TOP.into(), line: 1 }, message);
     }
+
     let mut others = sls_names(&subject.files)?;
+
     // Formulas keep the pillars and top files of their own tests among their states.
     others.retain(|sls| {
         !sls.contains(".pillar.") && !sls.starts_with("pillar.") && !sls.ends_with(".top")
     });
     others.retain(|sls| !all.iter().any(|rendered| rendered.sls.contains(sls)));
+
     let Some(first) = all.first_mut() else { return Ok(all) };
     for sls in others {
         let renderer = Renderer::new(subject.files.clone(), subject.host.clone(), &first.minion);
@@ -59,8 +63,10 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
                 alone(subject, &renderer, &sls, findings)?;
             }
         }
+
         first.sls.insert(sls);
     }
+
     Ok(all)
 }
 
@@ -93,6 +99,7 @@ pub(super) fn without_includes(
     let placed = |own: &Place| place.unwrap_or(own).clone();
     document.data =
         map_of(pairs(&document.data).into_iter().filter(|(id, _)| id.as_str() != Some("include")));
+
     match High::of(renderer, BASE, &document) {
         Ok(high) => {
             for mut state in high.states().filter(|state| !state.function.is_empty()) {
@@ -106,6 +113,7 @@ pub(super) fn without_includes(
             }
         }
     }
+
     Ok(())
 }
 
@@ -127,6 +135,7 @@ fn highstate(
     findings: &mut Findings,
 ) -> io::Result<Rendered> {
     let mut rendered = Rendered { minion: minion.clone(), sls: BTreeSet::new() };
+
     // What fails without the tree's own grains, or without its pillar, may work with them.
     let mut gravity: FindingKind = if subject.own.grains().is_some() { Unknown } else { Refused };
     match pillar::render(
@@ -136,11 +145,13 @@ fn highstate(
         Ok(pillar) => rendered.minion.pillar = pillar,
         Err(error) => findings.error(std::mem::replace(&mut gravity, Unknown), PILLAR, &error),
     }
+
     let renderer = Renderer::new(subject.files.clone(), subject.host.clone(), &rendered.minion);
     let wanted = wanted(subject, &renderer, findings).unwrap_or_else(|error| {
         findings.error(gravity, FILES, &error);
         Vec::new()
     });
+
     match High::gather(&renderer, &wanted).and_then(High::compile) {
         Ok(low) => {
             low.states().try_for_each(|state| judge(subject, &renderer, state, findings))?;
@@ -154,6 +165,7 @@ fn highstate(
             }
         }
     }
+
     Ok(rendered)
 }
 
@@ -187,6 +199,7 @@ fn judge(
     for (_, how) in DIFFERENT.iter().filter(|(argument, _)| state.flag(argument) == Some(true)) {
         findings.add(Differs, FILES, &state.place, *how);
     }
+
     if errors.is_empty() {
         findings
             .native
@@ -200,5 +213,6 @@ fn judge(
     } else if errors.iter().all(Error::needs_bridge) {
         findings.foreign.entry(function).or_insert_with(|| state.place.clone());
     }
+
     Ok(())
 }

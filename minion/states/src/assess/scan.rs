@@ -28,6 +28,7 @@ pub(super) fn tags(source: &str) -> Vec<Tag<'_>> {
             Some("{%") => "%}",
             _ => continue,
         };
+
         let Some((text, rest)) = source[start + 2..].split_once(closing) else { break };
         (line, counted) = (line + source[counted..start].matches('\n').count(), start);
         done = source.len() - rest.len();
@@ -38,6 +39,7 @@ pub(super) fn tags(source: &str) -> Vec<Tag<'_>> {
             tags.push(tag);
         }
     }
+
     tags
 }
 
@@ -86,6 +88,7 @@ pub(super) fn state_functions(source: &str) -> Vec<Use<'_>> {
     };
     let mut lines =
         source.lines().zip(1..).filter(|(text, _)| !says_nothing(text.trim())).peekable();
+
     let mut found = Vec::new();
     let mut below_id = false;
     let mut level = None;
@@ -107,6 +110,7 @@ pub(super) fn state_functions(source: &str) -> Vec<Use<'_>> {
             }
         }
     }
+
     found
 }
 

@@ -29,6 +29,7 @@ impl<'a> FileTemplate<'a> {
         if !state.chunk.get("template").map_or(joins, |engine| engine.as_str() == Some("jinja")) {
             return Ok(Vec::new());
         }
+
         let urls = ["source", "sources", "name"].map(|name| state.list(name)).concat();
         let mut found = Vec::new();
         for url in urls.iter().filter_map(|url| url.as_str()?.strip_prefix("salt://")) {
@@ -40,6 +41,7 @@ impl<'a> FileTemplate<'a> {
                 paths = tree.list(environment)?;
                 paths.retain(|path| path.starts_with(&dir) && !path.ends_with('/'));
             }
+
             for path in paths {
                 let source = read(tree, environment, &path)?;
                 found.extend(source.map(|source| Self {
@@ -49,10 +51,12 @@ impl<'a> FileTemplate<'a> {
                     source,
                 }));
             }
+
             if !joins && !found.is_empty() {
                 break;
             }
         }
+
         Ok(found)
     }
 
@@ -72,6 +76,7 @@ impl<'a> FileTemplate<'a> {
                 errors.extend(foreign.map(|used| {
                     Place { file: file.clone(), line: used.line }.needs_bridge(used.what())
                 }));
+
                 for path in tag.import().into_iter().flat_map(|written| meanings(&file, written)) {
                     if seen.insert(format!("{}:{path}", self.environment)) {
                         open.extend(
@@ -81,6 +86,7 @@ impl<'a> FileTemplate<'a> {
                 }
             }
         }
+
         Ok(errors)
     }
 
@@ -108,6 +114,7 @@ fn meanings(file: &str, written: &str) -> Vec<String> {
     if rest == written {
         return vec![written.into()];
     }
+
     Path::new(file)
         .ancestors()
         .skip(1)

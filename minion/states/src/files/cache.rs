@@ -71,6 +71,7 @@ impl Cache {
         let partial = self.path(id).with_extension("part");
         let file = File::options().append(true).create(true).mode(0o600).open(&partial)?;
         file.lock()?;
+
         // Another call may have finished it while this one waited for the lock.
         while !self.has(kind, id) {
             let left = file.metadata()?.len();
@@ -80,6 +81,7 @@ impl Cache {
                 self.checked.lock().insert(id);
                 break;
             }
+
             file.set_len(0)?;
             if left == 0 {
                 return Err(io::Error::other(format!(
@@ -87,6 +89,7 @@ impl Cache {
                 )));
             }
         }
+
         Ok(())
     }
 
@@ -108,6 +111,7 @@ impl Cache {
                 entry.path(),
             ));
         }
+
         objects.sort_unstable();
         let mut room = self.bytes_max;
         for (_, bytes, path) in objects.into_iter().rev() {
@@ -116,6 +120,7 @@ impl Cache {
                 None => fs::remove_file(path)?,
             }
         }
+
         fs::remove_file(self.grown_marker())
     }
 }

@@ -90,6 +90,7 @@ impl Revision {
         let Some(top) = self.entry(dir)?.filter(|entry| entry.kind == EntryKind::Directory) else {
             return Ok(None);
         };
+
         let mut entries = Vec::new();
         let mut level = vec![(String::new(), top)];
         while !level.is_empty() {
@@ -99,6 +100,7 @@ impl Revision {
                     .map(|(prefix, entry)| wanted(&format!("{dir}/{prefix}"), *entry))
                     .collect(),
             )?;
+
             for (prefix, parent) in std::mem::take(&mut level) {
                 for (name, entry) in &self.dir(&format!("{dir}/{prefix}"), parent.id)?.entries {
                     let path = format!("{prefix}{name}");
@@ -108,6 +110,7 @@ impl Revision {
                 }
             }
         }
+
         entries.sort();
         Ok(Some(entries))
     }
@@ -144,6 +147,7 @@ impl Revision {
         if let Some(dir) = self.dirs.lock().get(&id) {
             return Ok(dir.clone());
         }
+
         let dir = Arc::new(self.parse(
             ObjectName::Path(path.into()),
             ObjectKind::Tree,

@@ -56,6 +56,7 @@ impl Transfer<'_> {
         self.cache.open()?;
         let mut seen = BTreeSet::new();
         wanted.retain(|object| seen.insert(object.id) && !self.cache.has(object.kind, object.id));
+
         let mut lacking = wanted.as_slice();
         while !lacking.is_empty() {
             let asked = &lacking[..lacking.len().min(OBJECTS_PER_READ_MAX)];
@@ -67,6 +68,7 @@ impl Transfer<'_> {
                 lacking = &lacking[1..];
             }
         }
+
         Ok(())
     }
 
@@ -81,6 +83,7 @@ impl Transfer<'_> {
                 Err(_) => unknown.push(object),
             }
         }
+
         while !unknown.is_empty() {
             let sizes =
                 self.receive(self.read(&unknown[..unknown.len().min(OBJECTS_PER_READ_MAX)], 0, 0))?;
@@ -89,6 +92,7 @@ impl Transfer<'_> {
                 answered.filter(|(_, part)| part.size <= bytes_max).map(|(object, _)| object),
             );
         }
+
         Ok(small)
     }
 
@@ -116,6 +120,7 @@ impl Transfer<'_> {
                 if remaining == 0 {
                     break;
                 }
+
                 let length = window.part_bytes().min(remaining);
                 requests.push_back(self.read(std::slice::from_ref(object), offset, length));
                 requested_bytes += length;
@@ -185,9 +190,11 @@ pub fn push(masters: &dyn Masters, file: &File, path: &str) -> io::Result<String
         if bytes >= size {
             return Ok(master);
         }
+
         setbacks += u32::from(bytes <= offset);
         offset = bytes;
     }
+
     Err(io::Error::other("the minion changed masters too often meanwhile: try again"))
 }
 

@@ -110,6 +110,7 @@ mod tests {
             received += bytes;
             window.handle_answer(bytes, latency);
         }
+
         (received / 60, latency)
     }
 

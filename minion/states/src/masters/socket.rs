@@ -83,6 +83,7 @@ impl Masters for Socket {
                     }
                     Err(_) => std::thread::sleep(PAUSE),
                 }
+
                 waited += PAUSE;
                 sent = self.write(&request);
             }
@@ -115,6 +116,7 @@ pub async fn serve(data_dir: &Path, relay: Relay) {
         }
         tokio::time::sleep(LISTEN_AGAIN).await;
     };
+
     let connections = futures::stream::poll_fn(|context| listener.poll_accept(context).map(Some));
     let relay = &relay;
     let serve_one = |accepted: io::Result<(tokio::net::UnixStream, _)>| async move {
@@ -123,6 +125,7 @@ pub async fn serve(data_dir: &Path, relay: Relay) {
             tokio::time::sleep(PAUSE).await;
         }
     };
+
     connections.for_each_concurrent(CONNECTIONS_MAX, serve_one).await;
 }
 
@@ -130,6 +133,7 @@ async fn answer(mut stream: tokio::net::UnixStream, relay: &Relay) -> io::Result
     if ![0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid()) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
+
     let mut bytes = Vec::new();
     (&mut stream).take(CALL_BYTES_MAX).read_to_end(&mut bytes).await?;
     let request = decode(&bytes).map_err(io::Error::other)?;

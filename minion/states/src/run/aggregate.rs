@@ -35,6 +35,7 @@ impl Aggregate {
             false,
         );
         self.0 = group.iter().map(|(tag, _)| (tag.clone(), Map::new())).collect();
+
         for (package, change) in report.changes.as_object().into_iter().flatten() {
             // Dependencies go to the first state.
             let owner = group
@@ -55,6 +56,7 @@ impl Aggregate {
             report.comment =
                 "The packages were installed together with those of neighbouring states".into();
         }
+
         changes.extend(report.changes.as_object().cloned().unwrap_or_default());
         report.changes = changes.into();
     }

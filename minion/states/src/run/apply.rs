@@ -35,6 +35,7 @@ impl Engine {
         let clock = &self.host.context.clock;
         let began = clock.monotonic();
         let began_at = self.sources.templates.now();
+
         let mut run = Run::new(low, Options { test, failhard });
         let mut announced = String::new();
         let mut aggregate = Aggregate::default();
@@ -51,29 +52,35 @@ impl Engine {
                     self.sources.secrets.mask(&state.id)
                 )
             });
+
             if let Some(progress) = progress.filter(|progress| *progress != announced) {
                 tracing::info!("Running {progress}");
                 lock.inspect(|lock| lock.tell(&progress));
                 announced = progress;
             }
+
             // With `failhard`, or under a plan, no later state is certain to run.
             if !test && !failhard && !observer.is_guarded() {
                 aggregate.install(&self.host, &run, aggregates);
             }
+
             let mut outcome = self
                 .perform(call, observer)
                 .unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
             if let (Outcome::State(report), Some(state)) = (&mut outcome, run.current()) {
                 aggregate.credit(state, report);
             }
+
             run.handle(outcome);
         }
+
         let entries = run.finished().iter().enumerate();
         let mut results: Map = entries
             .map(|(number, finished)| {
                 (finished.state.tag(), entry(number, finished, &began_at, test))
             })
             .collect();
+
         for Finished { state, .. } in run.finished() {
             if self.sources.settings.salt.bridge {
                 results[&state.tag()]["__engine__"] =
@@ -83,10 +90,12 @@ impl Engine {
                 results[&state.tag()]["__revision__"] = revision.into();
             }
         }
+
         let commands = self.host.kept::<TemplateCommands>().0.take();
         if let Some(first) = results.values_mut().next().filter(|_| test && !commands.is_empty()) {
             first["__template_commands__"] = commands.into();
         }
+
         let failed = run.finished().iter().any(|finished| finished.report.is_failure());
         (Returned { value: results.into(), retcode: if failed { RETCODE_FAILED } else { 0 } }, run)
     }
@@ -192,6 +201,7 @@ fn entry(number: usize, finished: &Finished, began_at: &Zoned, test: bool) -> Va
         "duration": finished.duration.as_micros() as f64 / 1000.0,
         "__id__": state.id,
     });
+
     let hidden = state.flag("no_log") == Some(true);
     let optional = [
         ("__source__", !state.place.file.is_empty(), json!(state.place.to_string())),
@@ -202,6 +212,7 @@ fn entry(number: usize, finished: &Finished, began_at: &Zoned, test: bool) -> Va
         ("name", hidden, json!(MASK)),
         ("comment", hidden, json!(MASK)),
     ];
+
     optional
         .into_iter()
         .filter(|(_, applies, _)| *applies)
@@ -209,5 +220,6 @@ fn entry(number: usize, finished: &Finished, began_at: &Zoned, test: bool) -> Va
     if hidden {
         mask(&mut entry["changes"]);
     }
+
     entry
 }

@@ -46,6 +46,7 @@ pub fn assess(
         settings,
         Site { masters: Some(Arc::new(Unreachable)), ..Site::local(data_dir) },
     );
+
     let sources = &engine.sources;
     let minion = |(id, grains): (&String, &Value)| {
         let mut options = sources.options.borrow().clone();
@@ -54,11 +55,13 @@ pub fn assess(
             [grains, &Map::new().into(), &options.into()].map(|data| from_json(data, false));
         Minion { grains, pillar, options }
     };
+
     let may_run: fn(&str) -> bool = if against_salt {
         |_| true
     } else {
         |function| catalog::has(function, Flag::StrictlyReadOnly)
     };
+
     let host =
         |for_pillar| Arc::new(Offline { host: sources.templates.clone(), may_run, for_pillar });
     let own = sources.own_python()?;
@@ -73,6 +76,7 @@ pub fn assess(
         has_state: |name| find_state(name).is_some(),
         judge: &|state| engine.objections(&own, state).into_errors(),
     };
+
     let bridge =
         || Bridge::new(sources.settings.salt.process.clone(), engine.host.context.clock.clone());
     crate::assess::assess(&subject, against_salt.then_some(&bridge as &dyn Fn() -> Bridge))

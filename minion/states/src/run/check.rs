@@ -67,6 +67,7 @@ impl Engine {
         let unplaced = |failure: FunctionError| vec![Place::default().refuse(failure.to_string())];
         let own = self.sources.own_python().map_err(unplaced)?;
         let has_bridge = self.sources.settings.salt.bridge;
+
         let mut errors = Vec::new();
         let mut bridged = Vec::new();
         let mut clean = BTreeSet::new();
@@ -77,6 +78,7 @@ impl Engine {
             // A template that cannot be read fails where it is fetched.
             errors.extend(self.check_templates(&own, state, &mut clean).unwrap_or_default());
         }
+
         // No template names the grains of a tree's own Python, and each would take their absence
         // for an answer.
         errors.extend(own.grains().map(|place| place.needs_bridge("a module of grains")));
@@ -96,6 +98,7 @@ impl Engine {
         let refuse = |cause: String| state.place.refuse(format!("state '{}': {cause}", state.id));
         let bridge = |what: String| state.place.needs_bridge(what);
         let name = state.full_function();
+
         let mut found = Objections::default();
         let mut run = Vec::new();
         let function = find_state(&name);
@@ -114,12 +117,14 @@ impl Engine {
                     state.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect();
                 let arguments = arguments_for(function, chunk);
                 found.of_state.extend(foreign_arguments(function, state).into_iter().map(bridge));
+
                 if found.of_state.is_empty()
                     && let Err(error) = function.bind(&arguments)
                 {
                     let summary = Some(refuse(error.problem.clone()).message);
                     found.refusals.push(Error { summary, ..refuse(error.to_string()) });
                 }
+
                 if state.module == "module" {
                     run.extend(
                         modules::module_run_calls(&arguments).into_iter().map(|call| call.function),
@@ -127,6 +132,7 @@ impl Engine {
                 }
             }
         }
+
         let is_set = |key: &&&str| {
             state.flag(key) == Some(true) && !function.is_some_and(|function| function.takes(key))
         };
@@ -134,6 +140,7 @@ impl Engine {
         found.refusals.extend(
             unsupported.map(|key| refuse(format!("the global argument '{key}' is not built in"))),
         );
+
         for (names, errors) in
             [(run, &mut found.of_state), (functions_of(state), &mut found.of_functions)]
         {
@@ -147,6 +154,7 @@ impl Engine {
                 }
             }
         }
+
         found
     }
 
@@ -173,12 +181,14 @@ impl Engine {
             if suspects.is_empty() {
                 continue;
             }
+
             clean.clear();
             let host = Arc::new(Offline {
                 host: templates.clone(),
                 may_run: is_read_only,
                 for_pillar: false,
             });
+
             if template
                 .render(&Renderer::new(files.clone(), host, self.renderer().ok()?.minion()))
                 .is_err()
@@ -190,6 +200,7 @@ impl Engine {
                 );
             }
         }
+
         Some(errors)
     }
 }
@@ -219,6 +230,7 @@ fn foreign_arguments(function: &modules::State, state: &State) -> Vec<String> {
     let serializer =
         serializer.filter(|name| !["yaml", "json"].contains(&name.to_lowercase().as_str()));
     foreign.extend(serializer.map(|name| format!("the serializer '{name}'")));
+
     // Each of these holds one URL, a list of them, or a list of names with theirs.
     let sources = ["source", "sources", "source_hash", "source_hashes"]
         .into_iter()

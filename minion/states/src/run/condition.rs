@@ -29,6 +29,7 @@ pub(super) fn succeeds(
     if let Some(shell) = host.grain("shell") {
         options.entry("shell").or_insert(shell.into());
     }
+
     match modules::call(
         host,
         &Invocation {
@@ -55,6 +56,7 @@ fn without_shell(host: &Host, line: &str) -> Option<bool> {
         .strip_prefix("[ ")
         .and_then(|line| line.strip_suffix(" ]"))
         .map_or(line.into(), |inner| format!("test {inner}"));
+
     let words = shlex::split(&line).filter(|_| plain(&line, " /._-+=:,@!'\""))?;
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["test", question, path] => test(host, question, path),
@@ -80,6 +82,7 @@ fn test(host: &Host, question: &str, path: &str) -> Option<bool> {
     if !path.starts_with('/') || path.ends_with(['/', '.']) || path.contains("..") {
         return None;
     }
+
     let found = host.metadata(path).ok()?;
     match question {
         "-e" => Some(found.is_some()),

@@ -123,6 +123,7 @@ impl Engine {
                 |dirs: &[PathBuf]| dirs.iter().map(|dir| dir.to_string_lossy()).collect::<Value>();
             roots.iter().map(|(name, dirs)| (name.clone(), paths(dirs))).collect()
         };
+
         let defaults = json!({
             "id": context.id, "file_client": if remote.is_some() { "remote" } else { "local" },
             "test": false, "saltenv": null, "pillarenv": null,
@@ -130,6 +131,7 @@ impl Engine {
             "file_roots": by_environment(&settings.file_roots), "pillar_roots": by_environment(&settings.pillar_roots),
             "cachedir": data_dir.to_string_lossy(), "config_dir": "/etc/saltern",
         });
+
         let options = defaults.as_object().into_iter().flatten().chain(&settings.options);
         let secrets = Arc::new(KnownSecrets::load(&data_dir));
         let sources = Rc::new(Sources {
@@ -153,6 +155,7 @@ impl Engine {
             originals: RefCell::default(),
             settings,
         });
+
         let tree =
             Rc::new(RecordingTree::new(sources.clone(), sources.remote.is_some(), &data_dir));
         let host = Rc::new(HostMut::new(context, root, tree.clone()));
@@ -223,6 +226,7 @@ impl Sources {
         if let Some((_, answer)) = mined.iter().find(|(asked, _)| asked == call) {
             return Some(answer.clone());
         }
+
         let answer = masters.call_agent(call.clone());
         match call.function.as_str() {
             "mine.get" => mined.push((call.clone(), answer.clone())),
@@ -230,6 +234,7 @@ impl Sources {
             changing if changing.starts_with("mine.") => mined.clear(),
             _ => {}
         }
+
         Some(answer)
     }
 
@@ -237,6 +242,7 @@ impl Sources {
         if let Some(renderer) = &*self.renderer.borrow() {
             return Ok(renderer.clone());
         }
+
         let files = self.files();
         let [grains, pillar, options] = [
             &*self.templates.context.grains,
@@ -250,11 +256,13 @@ impl Sources {
                 Renderer::new(files, self.templates.clone(), &self.with_received(minion)?);
             return Ok(self.renderer.borrow_mut().insert(renderer).clone());
         }
+
         let of_pillar = Renderer::new(
             Arc::new(Roots::of_pillar(&self.settings)),
             self.templates.clone(),
             &minion,
         );
+
         // A function that a pillar template calls may ask for the pillar, and must not begin to
         // render it again.
         self.renderer.replace(Some(of_pillar.clone()));
@@ -283,6 +291,7 @@ impl Sources {
             self.keep_secrets()?;
             return Ok(Value::from(text).into());
         }
+
         let value = self
             .renderer()?
             .call(&self.environment(), call)
@@ -290,12 +299,14 @@ impl Sources {
             .map_err(failed)?
             .unwrap_or_default();
         self.keep_secrets()?;
+
         if is_binary(&value) {
             return Err(FunctionError::Failed(format!(
                 "{} gave binary data, which functions cannot take: use a source file",
                 call.function
             )));
         }
+
         self.originals.borrow_mut().push(value.clone());
         Ok(to_json(&value).into())
     }
@@ -331,6 +342,7 @@ impl modules::Tree for Sources {
                 .iter()
                 .map(|(name, json)| (name.as_str(), data::deep_copy(&self.original(json)))),
         );
+
         self.renderer()?
             .file(template.saltenv, template.path.unwrap_or_default(), template.text, &names)
             .map_err(failed)
@@ -344,6 +356,7 @@ impl modules::Tree for Sources {
         if call.function == "saltutil.refresh_pillar" {
             return Some(self.renderer().map(|_| Value::from(true).into()));
         }
+
         if call.function == "cp.push" {
             return Some(push::push(
                 &*HOST.with_borrow(Weak::upgrade)?,
@@ -351,12 +364,14 @@ impl modules::Tree for Sources {
                 call,
             ));
         }
+
         if let Some(result) = self.call_agent(call) {
             return Some(result.map(Into::into).map_err(failed));
         }
         if Renderer::has(&call.function) {
             return Some(self.built_in(call));
         }
+
         match catalog::find(&call.function) {
             // A run within a run is Salt's.
             Some(entry) if !catalog::is_in_state_module(entry.name) => {
@@ -429,6 +444,7 @@ impl saltern_sls::Host for Templates {
                 .borrow_mut()
                 .push(format!("{} {first}", call.function));
         }
+
         self.secrets.keep_new().map_err(saltern_sls::Error::other)?;
 
         let returned = match Sources::call_own(&call) {
@@ -440,6 +456,7 @@ impl saltern_sls::Host for Templates {
 
     fn now(&self) -> Zoned {
         let micros = i64::try_from(self.context.clock.wall_unix_micros()).unwrap_or_default();
+
         // `TimeZone::system` would first list the whole database of zones, which takes longer than
         // a small run.
         let local =

@@ -68,6 +68,7 @@ impl Engine {
 
         let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
         self.take_options(&args)?;
+
         match call.function.strip_prefix("state.") {
             Some("running") => {
                 Ok(Value::from_iter(RunLock::holder(&self.data_dir).map_err(failed)?).into())
@@ -95,15 +96,18 @@ impl Engine {
         for name in ["saltenv", "pillarenv"] {
             options.extend(args.text(name)?.map(|text| (name.to_owned(), text.into())));
         }
+
         for name in ["test", "failhard"] {
             options.extend(args.optional_flag(name)?.map(|flag| (name.to_owned(), flag.into())));
         }
+
         if let Some(pillar) = args.get("pillar") {
             let pillar = pillar.as_object().ok_or_else(|| {
                 ArgumentError("pillar has to be a mapping, like '{port: 80}'".into())
             })?;
             self.sources.given_pillar.replace(pillar.clone());
         }
+
         Ok(())
     }
 
@@ -115,9 +119,11 @@ impl Engine {
                 return Err(ArgumentError(format!("{name} is missing")).into());
             }
         }
+
         if matches!(verb, "test" | "plan") {
             self.sources.options.borrow_mut().insert("test".into(), true.into());
         }
+
         let exclusive = !verb.starts_with("show_") && !args.flag("concurrent", false)?;
         let queue = args.flag("queue", matches!(verb, "plan" | "apply_plan" | "deploy"))?;
         let lock = exclusive
@@ -130,6 +136,7 @@ impl Engine {
         if verb == "show_top" {
             return Ok(by_environment(&self.wanted(&renderer, args)?).into());
         }
+
         let mut high = self.high(verb, &renderer, args)?;
         match args.get("exclude") {
             Some(Value::String(names)) => {
@@ -138,9 +145,11 @@ impl Engine {
             Some(list) => high.exclude(&from_json(list, false)),
             None => {}
         }
+
         if matches!(verb, "show_sls" | "show_highstate") {
             return Ok(to_json(&high.show()?).into());
         }
+
         let mut low = high.compile()?;
         if let Some(id) = args.text("id_")? {
             low.retain_id(&id);
@@ -148,6 +157,7 @@ impl Engine {
                 .next()
                 .ok_or_else(|| refuse(format!("No matches for ID '{id}' found in these SLS")))?;
         }
+
         match verb {
             "show_low_sls" | "show_lowstate" => Ok(to_json(&low.show()).into()),
             "show_states" => Ok(distinct(low.states().map(|state| &state.sls)).into()),
@@ -187,6 +197,7 @@ impl Engine {
                         self.host.context.id
                     )));
                 }
+
                 wanted
                     .iter()
                     .try_for_each(|one| self.sources.load_python(&one.environment))
@@ -194,6 +205,7 @@ impl Engine {
                 return Ok(High::gather(renderer, &wanted)?);
             }
         };
+
         Ok(High::of(renderer, &environment, &document)?)
     }
 
@@ -216,6 +228,7 @@ impl Engine {
             let only = self.sources.option("saltenv");
             let mut wanted =
                 top::select(renderer, path.trim_start_matches("salt://"), only.as_str())?;
+
             // Those of `master_tops`.
             for (environment, names) in &self.sources.received_pillar().map_err(refuse)?.tops {
                 let names = names.iter().filter(|_| only.is_null() || only == *environment);
@@ -225,8 +238,10 @@ impl Engine {
                     ..Wanted::default()
                 }));
             }
+
             return Ok(wanted);
         }
+
         let wanted = |sls: &str| Wanted {
             environment: self.sources.environment(),
             sls: sls.trim().into(),

@@ -38,6 +38,7 @@ impl RunLock {
                 path.display()
             ))
         };
+
         DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(unusable)?;
         let file = File::options()
             .write(true)
@@ -46,6 +47,7 @@ impl RunLock {
             .mode(0o600)
             .open(&path)
             .map_err(unusable)?;
+
         // A disk that takes no ticket stops no run.
         let ticket =
             host.context.job.filter(|_| queue).and_then(|jid| Ticket::draw(data_dir, jid).ok());
@@ -61,6 +63,7 @@ impl RunLock {
                 Some(_) | None => host.sleep(PAUSE)?,
             }
         }
+
         let job = host.context.job.map(|jid| format!(" with jid {jid}")).unwrap_or_default();
         let lock = Self {
             file,
@@ -69,6 +72,7 @@ impl RunLock {
                 std::process::id()
             ),
         };
+
         lock.tell("rendering");
         Ok(lock)
     }
@@ -82,6 +86,7 @@ impl RunLock {
         if is_granted(file.try_lock_shared())? {
             return Ok(None);
         }
+
         Ok(Some(
             BufReader::new(file)
                 .lines()
@@ -161,6 +166,7 @@ mod tests {
         let earlier = draw(2);
         File::create(later.path.with_file_name("20260101000000000001")).unwrap();
         assert!(earlier.is_first() && !later.is_first());
+
         drop(earlier);
         assert!(later.is_first());
     }

@@ -65,13 +65,16 @@ pub async fn run(
         Some(Runner::Agent) => site.masters.is_some(),
         None => policy::is_bridged(&settings.salt, &call.function),
     };
+
     if !needs_engine {
         let outcome = modules::run(context, call).await;
         return KnownSecrets::load(&site.data_dir).masked(outcome);
     }
+
     let clock = context.clock.clone();
     let function = call.function.clone();
     let began = clock.monotonic();
+
     // The stopper stays in the channel, so it is dropped with this future.
     let (keep, _kept) = tokio::sync::mpsc::unbounded_channel();
     let work = move || {
@@ -80,6 +83,7 @@ pub async fn run(
         })?;
         engine.sources.without_secrets(engine.call(&call))
     };
+
     // The runtime waits for its blocking tasks, so a stopped run finishes the file that it is
     // writing.
     let thread = std::thread::Builder::new().name("states".into()).stack_size(STACK_BYTES);

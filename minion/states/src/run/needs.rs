@@ -62,6 +62,7 @@ impl<'a> Needs<'a> {
             Some(args) => args,
             None => Args::bind(ANYTHING, &[], &chunk).map_err(io::Error::other)?,
         };
+
         let has_slot = texts_in(chunk.values()).iter().any(|text| text.starts_with("__slot__:"));
         let (files, mentioned, missing) = Default::default();
         let mut needs = Self { state, args, files, mentioned, missing, has_slot, remote, function };
@@ -70,6 +71,7 @@ impl<'a> Needs<'a> {
         if is_source_in_tree {
             chunk.remove("source");
         }
+
         needs.mentioned =
             texts_in(chunk.values()).into_iter().filter_map(|text| needs.in_tree(text)).collect();
         Ok(needs)
@@ -121,6 +123,7 @@ impl<'a> Needs<'a> {
             if !self.exists(&file)? {
                 continue;
             }
+
             if self.is_recurse() {
                 // The state itself tells what is wrong with its patterns.
                 let managed = trial::managed_files(host, &self.args).into_iter().flatten();
@@ -131,11 +134,14 @@ impl<'a> Needs<'a> {
                 self.files.push(file);
                 self.args = self.args.clone().with("source", url.as_str());
             }
+
             return Ok(true);
         }
+
         if let Some(first) = urls.first().and_then(|url| self.in_tree(url)) {
             self.missing.push(not_found(&urls.join(", "), &first));
         }
+
         Ok(false)
     }
 
@@ -148,6 +154,7 @@ impl<'a> Needs<'a> {
             // The name of a script is its source, and arguments may follow.
             return self.state.name.split(' ').take(1).map(String::from).collect();
         }
+
         // An item may map a source to its hash.
         let url = |item: &Value| {
             item.as_str().map(String::from).or_else(|| item.as_object()?.keys().next().cloned())
@@ -171,6 +178,7 @@ impl<'a> Needs<'a> {
             .into_iter()
             .chain(HASH_PARAMETERS.into_iter().filter(|_| checks_hash))
             .chain(self.joins_sources().then_some("source"));
+
         let urls = texts_in(
             parameters.filter(|name| self.takes(name)).filter_map(|name| self.args.get(name)),
         );
@@ -181,6 +189,7 @@ impl<'a> Needs<'a> {
                 None => {}
             }
         }
+
         Ok(())
     }
 
@@ -227,5 +236,6 @@ fn texts_in<'v>(values: impl Iterator<Item = &'v Value>) -> Vec<&'v str> {
             Value::Null | Value::Bool(_) | Value::Number(_) => {}
         }
     }
+
     texts
 }

@@ -29,6 +29,7 @@ impl Sources {
         if let Some(received) = &*self.received.borrow() {
             return Ok(Rc::clone(received));
         }
+
         let context = &self.templates.context;
         let environment =
             self.option("pillarenv").as_str().map(Environment::new).transpose().map_err(failed)?;
@@ -38,6 +39,7 @@ impl Sources {
             asked: context.clock.wall_unix_micros(),
             offset: 0,
         };
+
         let pillar = fetch(&*remote.masters, &request)
             .map_err(|cause| failed(format!("Pillar failed to render: {cause}")))?;
         self.secrets.hide(pillar.derived.iter().cloned());
@@ -72,6 +74,7 @@ impl Sources {
         if let Err(error) = self.secrets.keep() {
             tracing::warn!(%error, "what this run made of secrets will not be masked in later jobs");
         }
+
         match &mut result {
             Ok(returned) => self.secrets.mask_json(&mut returned.value),
             Err(FunctionError::Failed(text) | FunctionError::Arguments(ArgumentError(text))) => {
@@ -119,6 +122,7 @@ fn part(masters: &dyn Masters, request: &PillarRequest) -> Result<PillarPart, St
             return Ok(part);
         }
     }
+
     Err("the master is still rendering it after ten minutes: run in batches, \
          or look for a slow ext_pillar"
         .into())

@@ -53,6 +53,7 @@ impl Engine {
         let all = low.states().map(|state| Needs::of(&self.host, remote, state));
         let all = all.collect::<io::Result<Vec<_>>>().map_err(unplaced)?;
         fetch(&self.host, remote, &all).map_err(unplaced)?;
+
         // Templates may change the pillar, which a trial must not.
         let of_run = self.sources.renderer.replace(Some(renderer.fork()));
         let errors = self.try_states(remote, &all);
@@ -69,6 +70,7 @@ impl Engine {
             let refuse = |cause: String| {
                 needs.state.place.refuse(format!("state '{}': {cause}", needs.state.id))
             };
+
             let mut faults = needs.missing.clone();
             if faults.is_empty() {
                 let is_final =
@@ -76,15 +78,18 @@ impl Engine {
                 let failure = self.try_content(remote, needs).filter(|_| is_final);
                 faults.extend(failure.map(|failure| failure.to_string()));
             }
+
             if let Some(cause) = remote.failure().or_else(|| self.sources.mine_failure()) {
                 return vec![refuse(cause)];
             }
             if !needs.is_conditional() {
                 errors.extend(faults.into_iter().map(refuse));
             }
+
             pillar_holds &= needs.state.flag("reload_pillar") != Some(true);
             inputs_hold &= !changes_inputs(needs.state);
         }
+
         errors
     }
 
@@ -94,6 +99,7 @@ impl Engine {
             self.on_trial(|| trial::make_content(&self.host, function, args))?.err()
         };
         self.sources.begin(needs.state);
+
         if self.is_bridged(needs.state) {
             // Salt renders these, with variables of its own: the trial only fetches.
             let renderer = self.renderer().ok()?;
@@ -124,11 +130,13 @@ impl Engine {
         let (Some(remote), environment) = (&self.sources.remote, self.sources.environment()) else {
             return Ok(());
         };
+
         let any_will_do = !names_sls && self.sources.option("saltenv").is_null();
         if remote.revisions()?.files.keys().any(|name| any_will_do || name.as_str() == environment)
         {
             return Ok(());
         }
+
         Err(io::Error::other(format!(
             "The masters have no environment '{environment}': \
              give them a tree with `saltern files push`, or set `file_client: local`"
@@ -164,6 +172,7 @@ fn fetch_files<'a>(
     for file in files {
         by_environment.entry(&file.environment).or_default().push(&file.path);
     }
+
     for (environment, paths) in by_environment {
         let Some(revision) = remote.revision(environment)? else { continue };
         match bytes_max {

@@ -22,6 +22,7 @@ pub(super) fn push(host: &HostMut, masters: Option<&dyn Masters>, call: &Invocat
             ArgumentError(format!("path {path:?} has to be absolute, and without `..`")).into()
         );
     }
+
     let own = if args.flag("keep_symlinks", false)? {
         path.clone()
     } else {
@@ -33,6 +34,7 @@ pub(super) fn push(host: &HostMut, masters: Option<&dyn Masters>, call: &Invocat
     let pushed = version();
     let master = files::push(masters, &file, &name);
     let master = master.map_err(|error| failed(format!("Cannot push {path}: {error}")))?;
+
     if args.flag("remove_source", false)? {
         if version() != pushed {
             return Err(failed(format!(
@@ -41,6 +43,7 @@ pub(super) fn push(host: &HostMut, masters: Option<&dyn Masters>, call: &Invocat
         }
         host.remove(&path)?;
     }
+
     let path = format!("minions/{}/files/{}", host.context.id, name.trim_start_matches('/'));
     Ok(json!({ "master": master, "path": path }).into())
 }

@@ -104,6 +104,7 @@ impl saltern_sls::Tree for Roots {
         else {
             return Ok(None);
         };
+
         let mut content = Vec::new();
         let read =
             place.boundary.open(&place.inside).and_then(|mut file| file.read_to_end(&mut content));
@@ -131,6 +132,7 @@ impl Place<'_> {
             .boundary
             .names(directory)
             .map_err(|error| naming(&self.dir.join(directory), &error))?;
+
         for name in names {
             let child = directory.join(&name);
             let path = format!("{prefix}{}", name.to_string_lossy());
@@ -141,12 +143,14 @@ impl Place<'_> {
             if let Some(identity) = identity.filter(|identity| !above.contains(identity)) {
                 self.walk(&child, &format!("{path}/"), &[above, &[identity]].concat(), entries)?;
             }
+
             entries.entry(path.clone()).or_insert(TreeEntry {
                 path,
                 is_dir: identity.is_some(),
                 link,
             });
         }
+
         Ok(())
     }
 

@@ -27,6 +27,7 @@ impl Engine {
             ["mods", "queue", "saltenv", "pillarenv"].into_iter().filter_map(given).collect();
         let call = Invocation { function: "state.test".into(), keywords, ..Invocation::default() };
         let returned = self.call(&call)?;
+
         let Some(ours) = returned.value.as_object() else { return Ok(returned) };
         let salt = self.test_with_salt(&call.keywords)?;
         let mut differences = Vec::new();
@@ -38,10 +39,12 @@ impl Engine {
                     .map(|how| format!("{}: {how}", name(tag, state))),
             );
         }
+
         let same = ours
             .iter()
             .filter(|(tag, state)| difference(salt.get(*tag), Some(state)).is_none())
             .count();
+
         if let Some((theirs, tag)) =
             order(&salt, ours).into_iter().zip(order(ours, &salt)).find(|(a, b)| a != b)
         {
@@ -51,6 +54,7 @@ impl Engine {
                 name(theirs, &ours[theirs])
             ));
         }
+
         Ok(Returned {
             retcode: (!differences.is_empty()).into(),
             value: json!({"same": same, "differences": differences}),
@@ -67,6 +71,7 @@ impl Engine {
             .args(keywords.iter().map(|(name, value)| format!("{name}={value}")))
             .timeout(Some(Duration::from_secs(salt.process.timeout_seconds)));
         let ran = self.host.query(&program)?;
+
         // Modules may print before it.
         let printed: Value =
             ran.stdout.lines().last().and_then(|line| line.parse().ok()).unwrap_or_default();
@@ -95,12 +100,15 @@ fn difference(salt: Option<&Value>, ours: Option<&Value>) -> Option<String> {
         Some(Value::Bool(true)) => "would leave it",
         Some(_) => "fails",
     });
+
     if theirs != own {
         return Some(format!("Salt {theirs}, Saltern {own}"));
     }
+
     let salt = &salt?["changes"];
     let ours = &ours?["changes"];
     let mut differing: Vec<String> = differing_aspects(salt, ours).map(String::from).collect();
+
     // `file.recurse` and `file.directory` have changes for each path.
     let paths: BTreeSet<&String> =
         [salt, ours].into_iter().filter_map(Value::as_object).flat_map(Map::keys).collect();
@@ -109,6 +117,7 @@ fn difference(salt: Option<&Value>, ours: Option<&Value>) -> Option<String> {
             differing_aspects(&salt[path], &ours[path]).map(|aspect| format!("{aspect} of {path}")),
         );
     }
+
     (!differing.is_empty())
         .then(|| format!("both would change it, with another {}", differing.join(" and ")))
 }
@@ -132,9 +141,11 @@ fn essence<'a>(key: &str, change: &'a Value) -> BTreeMap<&'a str, i64> {
     if key != "diff" || !text.starts_with("---") {
         return [(text, 1)].into();
     }
+
     for line in text.lines().skip(2).filter(|line| line.starts_with(['+', '-'])) {
         *counts.entry(&line[1..]).or_default() += if line.starts_with('+') { 1 } else { -1 };
     }
+
     counts.retain(|_, count| *count != 0);
     counts
 }

@@ -124,6 +124,7 @@ impl Cluster {
                 .expect("bound")
                 .port()
         };
+
         let ports = masters.iter().map(|id| (*id, (free(), free()))).collect();
         let transport = ZmqTransport::new(ConnectionLimits::default()).expect("a transport");
         Self::on(Wiring::Loopback(transport, ports), MemoryNetwork::new(), masters)
@@ -186,12 +187,14 @@ impl Cluster {
         let (session_address, fanout_address) = self.wiring.addresses(id);
         let mut listener = transport.listen(&session_address).await.expect("listens");
         let fanout = transport.fanout(&fanout_address).await.expect("publishes");
+
         // A master that listens everywhere does not know under which name it was reached.
         let grant_address = Address::new("0.0.0.0", fanout_address.port());
         let publisher = Publisher::new(fanout, master, identity.clone(), Arc::new(SystemEntropy));
         let publisher = Arc::new(Mutex::new(publisher));
         let (say, _) = broadcast::channel(1000);
         let token = self.token.child_token();
+
         let world = World {
             truth: self.truth.clone(),
             standing: self.standing.subscribe(),
@@ -202,6 +205,7 @@ impl Cluster {
             grant_address,
             id: master,
         };
+
         let inner = token.clone();
         let says = say.clone();
         let ends = token.clone();
@@ -213,6 +217,7 @@ impl Cluster {
             };
             tokio::select! { () = ends.cancelled() => {}, () = serve => {} }
         });
+
         tokio::spawn(run_fanout(
             (self.truth.clone(), master),
             publisher,
@@ -221,6 +226,7 @@ impl Cluster {
             self.clock.clone(),
             token.clone(),
         ));
+
         Master { id: master, identity, say, token }
     }
 
@@ -248,6 +254,7 @@ impl Cluster {
             revisions: None,
             unmatched: Vec::new(),
         };
+
         Job { nested: job.invocation().nested(), ..job }
     }
 
@@ -296,6 +303,7 @@ impl Cluster {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
+
         tokio::time::timeout(Duration::from_secs(120), wait)
             .await
             .unwrap_or_else(|_| panic!("never came: {what}"))
@@ -318,6 +326,7 @@ fn signed_master_list(
         let master = MasterId(*id);
         let name = host(*id);
         let public_key = identity_of(*id).public_key();
+
         let certificate =
             Certificate { cluster: CLUSTER, master, name: name.clone(), public_key, generation };
         let (session, fanout) = wiring.addresses(*id);
@@ -335,6 +344,7 @@ fn signed_master_list(
             role: saltern_wire::master::Role::Voter,
         }
     };
+
     let masters = masters.iter().map(record).collect();
     Signed::new(
         &MasterList {
@@ -431,6 +441,7 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
         let _ = caller.turn_away(slot, within).await;
         return;
     }
+
     let served =
         caller.serve(&world.credentials, &SystemEntropy, &SystemClock::new(), within).await;
     let Ok(mut session) = served else { return };
@@ -441,9 +452,11 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
         truth.attaches += u32::from(works);
         truth.roles.push((world.id, attach.role));
     }
+
     let mut said = Vec::new();
     world.standing.mark_changed();
     world.master_list.mark_changed();
+
     let mut granted = false;
     let mut credit: Option<usize> = None;
     loop {
@@ -452,6 +465,7 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                 return;
             }
         }
+
         tokio::select! {
             Ok(()) = world.master_list.changed() => {
                 said.push(ToMinion::MasterList(world.master_list.borrow_and_update().clone()));
@@ -552,11 +566,13 @@ fn handle_call(world: &World, call: Call) -> Result<Answer, CallError> {
     if let Some(refusal) = &truth.refuse {
         return Err(refusal.clone());
     }
+
     match truth.lame.get(&world.id) {
         Some(Lame::NoQuorum) => return Err(CallError::NoQuorum),
         Some(Lame::Busy) => return Err(CallError::Busy { retry_after_ms: 500 }),
         Some(Lame::Mute | Lame::NoGrant | Lame::Deaf) | None => {}
     }
+
     match call {
         Call::Accept(jids) => truth.accepted.extend(jids),
         Call::ClaimSlot(jid) => {
@@ -578,6 +594,7 @@ fn handle_call(world: &World, call: Call) -> Result<Answer, CallError> {
                     verdicts.push(Recorded::Part);
                     continue;
                 }
+
                 let body: Vec<u8> = known.values().flatten().copied().collect();
                 let outcome: Outcome = decode(&body).expect("an outcome");
                 let all = truth.returns.entry(part.jid).or_default();
@@ -587,6 +604,7 @@ fn handle_call(world: &World, call: Call) -> Result<Answer, CallError> {
                     all.push((outcome, world.id));
                 }
             }
+
             return Ok(Answer::Recorded(verdicts));
         }
         Call::MineReport(reports) => {
@@ -609,6 +627,7 @@ fn handle_call(world: &World, call: Call) -> Result<Answer, CallError> {
             return Ok(Answer::Mine(found.and_then(entry).into_iter().collect()));
         }
     }
+
     Ok(Answer::Done)
 }
 
@@ -622,6 +641,7 @@ async fn run_fanout(
     token: CancellationToken,
 ) {
     use saltern_wire::io::Clock;
+
     let mut sequence = 0;
     loop {
         let broadcast = tokio::select! {
@@ -651,6 +671,7 @@ async fn run_fanout(
                 Err(_) => return,
             },
         };
+
         publisher.lock().publish(&broadcast).expect("sealed");
     }
 }

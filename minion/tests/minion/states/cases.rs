@@ -25,6 +25,7 @@ fn the_recorded_answers_of_salt_are_ours() {
             Some((format!("{name} {number}"), difference(&salt, &ours)?))
         }));
     }
+
     println!("{} cases with {} answers, of which {} differ", counts.0, counts.1, differing.len());
     assert!(counts.0 >= 199, "cases are missing");
     let known = known(&fs::read_to_string(root.join("known.txt")).expect("known.txt"));
@@ -77,6 +78,7 @@ fn parse(case: &str) -> (Value, Value) {
             other => assert_eq!(other.0, "text"),
         }
     }
+
     let key = match text(&question["do"]) {
         "dump" => "data",
         "load" => "texts",

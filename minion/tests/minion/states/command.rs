@@ -29,6 +29,7 @@ impl Site {
              file_roots: {base: [TMP/salt]}\n\
              pillar_roots: {base: [TMP/pillar]}\n",
         );
+
         files.iter().for_each(|(path, text)| site.write(path, text));
         site
     }
@@ -52,6 +53,7 @@ impl Site {
         command
             .args(["call", "-o", "json", "--retcode-passthrough", "-c"])
             .arg(self.path("minion.yaml"));
+
         command
             .args(shlex::split(line).expect("words"))
             .stdout(Stdio::piped())
@@ -104,6 +106,7 @@ TMP/conf:
   file.managed: [{source: 'salt://web/conf'}, {template: jinja}, {context: {ports: {80: {{ who }} } } }]
 reload: {cmd.run: [{name: 'echo reloaded >> TMP/log'}, {onchanges: [{file: TMP/conf}]}, {onlyif: test -e TMP/conf}]}
 ";
+
     let site = Site::new(&[
         ("salt/top.sls", "base: {'I@role:web': [web]}"),
         ("salt/web/init.sls", sls),
@@ -111,6 +114,7 @@ reload: {cmd.run: [{name: 'echo reloaded >> TMP/log'}, {onchanges: [{file: TMP/c
         ("pillar/top.sls", "base: {'web-*': [role]}"),
         ("pillar/role.sls", "role: web"),
     ]);
+
     let foretold = site.call("state.test test=False");
     assert_eq!(column(&foretold, "result"), json!([null, true]));
     assert_eq!(column(&foretold, "__may_run__"), json!([null, true]));
@@ -119,11 +123,13 @@ reload: {cmd.run: [{name: 'echo reloaded >> TMP/log'}, {onchanges: [{file: TMP/c
         column(&foretold, "__commands__")[1].to_string().contains("test -e")
             && !site.path("conf").exists()
     );
+
     let (_, applied, progress) = ended(site.start("-l info state.apply"));
     assert_eq!(column(&applied, "__source__"), json!(["web/init.sls:3", "web/init.sls:4"]));
     assert!(progress.contains("Running state 2 of 2: cmd.run 'reload'"), "{progress}");
     assert_eq!(column(&site.call("state.highstate"), "changes"), json!([{}, {}]));
     assert_eq!([site.read("conf"), site.read("log")], ["me web 0\n", "reloaded\n"]);
+
     site.call("state.sls web 'pillar={more: 1}'");
     assert_eq!(site.read("conf"), "me web 1\n");
 }
@@ -138,6 +144,7 @@ fn each_function_selects_its_states() {
         ("pillar/top.sls", "base: {'*': [a]}"),
         ("pillar/a.sls", "db: {password: secret}"),
     ]);
+
     for (line, ids) in [
         ("state.apply b,a", json!(["three", "one", "two"])),
         ("state.apply a 'exclude=[{id: one}]'", json!(["three", "two"])),
@@ -150,9 +157,11 @@ fn each_function_selects_its_states() {
     ] {
         assert_eq!(column(&site.call(line), "__id__"), ids, "{line}");
     }
+
     assert!(
         site.call("sys.state_doc file")["file.absent"].to_string().contains("file.absent(name")
     );
+
     for (line, pointer, expect) in [
         ("state.show_top", "", json!({"base": ["a"]})),
         ("state.show_states", "", json!(["b", "a"])),
@@ -193,6 +202,7 @@ g: {file.managed: [{template: mako}]}
 h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
 ";
     let site = Site::new(&[("salt/a.sls", sls), ("salt/_grains/rack.py", "")]);
+
     let parts = [
         "a.sls:2: the state function 'lvm.vg_present' is not built in",
         "a.sls:3: the execution function 'lvm.version' is not built in",
@@ -204,6 +214,7 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
         "lvm.fullversion",
         "_grains/rack.py:1: a module of grains is not built in",
     ];
+
     site.refuses("state.apply a", 1, &parts);
     assert!(!site.path("ran").exists());
 }
@@ -217,6 +228,7 @@ fn mistakes_are_named_with_their_remedy() {
         ("pillar/top.sls", "base: {'*': [a]}"),
         ("pillar/a.sls", "key: !!binary /w=="),
     ]);
+
     site.refuses("state.apply", 1, &["No top file gives states to web-1"]);
     site.refuses(
         "state.apply a",
@@ -260,6 +272,7 @@ fn a_second_run_is_refused_or_waits() {
     let queued = site.start("state.apply next queue=True");
     let holder = format!("is running as PID {}, at state 2 of 3: cmd.run 'second'", first.id());
     assert!(site.call("state.running")[0].to_string().contains(&holder));
+
     site.refuses("state.apply next", 1, &[&holder, "pass queue=True to wait for it"]);
     site.call("state.single test.nop x concurrent=True");
     site.write("gate", "");
@@ -321,6 +334,7 @@ fn conditions_that_need_no_shell_are_answered_as_a_shell_does() {
     let site = Site::new(&[("file", "a b\n"), ("empty", ""), ("directory/x", "")]);
     std::os::unix::fs::symlink("file", site.path("link")).expect("linked");
     std::os::unix::fs::symlink("none", site.path("broken")).expect("linked");
+
     let forms = [
         "test -e @",
         "test -f '@'",
@@ -331,6 +345,7 @@ fn conditions_that_need_no_shell_are_answered_as_a_shell_does() {
         "grep -q a.b @",
         "grep -q c @",
     ];
+
     let paths = ["file", "file/", "file/x", "empty", "directory", "link", "broken", "none", "fi*e"]
         .map(|name| site.path(name));
     let lines = forms

@@ -90,6 +90,7 @@ impl Side {
             question["pillar_files"] =
                 json!({"top.sls": "base: {'*': [data]}", "data.sls": pillar.to_string()});
         }
+
         let grains = serde_json::from_slice(&fs::read(reference("grains.json")).expect("grains"))
             .expect("JSON");
         let context = Context {
@@ -99,6 +100,7 @@ impl Side {
             clock: Arc::new(SystemClock::new()),
             output_bytes_max: 1 << 20,
         };
+
         let settings = StateSettings {
             local: true,
             file_roots: roots(dir.join("files"), &question["files"], &question["roots"]),
@@ -110,6 +112,7 @@ impl Side {
             options: joined(&[&json!({"saltenv": BASE}), &question["options"]]),
             ..StateSettings::default()
         };
+
         Self { question, context, settings, dir: dir.into() }
     }
 
@@ -126,6 +129,7 @@ impl Side {
                 json!({ answered: list(&question[asked]).iter().map(|item| one(item).unwrap_or_else(refusal)).collect::<Value>() }),
             )
         };
+
         match text(&question["do"]) {
             "load" => each("texts", "data", &|item| {
                 Ok(plain(&data::load(text(item), true).map_err(said)?))
@@ -195,6 +199,7 @@ impl Side {
                 })
                 .collect(),
         };
+
         let low = High::gather(&renderer, &wanted).and_then(High::compile);
         Ok(plain(
             &low.map_err(|errors| {
@@ -221,11 +226,13 @@ impl Side {
                 {
                     state[key] = result[key].clone();
                 }
+
                 if let Some(pid) = state["changes"].get_mut("pid") {
                     *pid = 1.into();
                 }
                 state
             });
+
         Ok(json!({"states": states.collect::<Value>()}))
     }
 }
@@ -246,6 +253,7 @@ fn roots(dir: PathBuf, files: &Value, more: &Value) -> Directories {
         fs::create_dir_all(dir.join(&path).parent().expect("below the root")).expect("made");
         fs::write(dir.join(path), text(&content)).expect("written");
     }
+
     let paths = |paths: &Value| {
         list(paths).iter().map(|path| PathBuf::from(text(path))).collect::<Vec<_>>()
     };

@@ -55,6 +55,7 @@ pub async fn run(arguments: AuditArguments, session: &mut Session) -> Result<u8,
     if arguments.verify {
         return verify(session).await;
     }
+
     let via = match arguments.via {
         Some(master) => Some(number_of(&master, session).await?),
         None => None,
@@ -88,6 +89,7 @@ async fn number_of(master: &str, session: &mut Session) -> Result<MasterId, CliE
     if let Ok(number) = master.parse() {
         return Ok(MasterId(number));
     }
+
     let answer = session.client.get("/v1/cluster/status", "").await?;
     let status: ClusterStatus = session.fresh(answer)?;
     status.members.iter().find(|member| member.name == master).map(|member| member.id).ok_or_else(
@@ -142,14 +144,17 @@ async fn verify(session: &mut Session) -> Result<u8, CliError> {
         if let Err(error) = pushed {
             break Err(error);
         }
+
         match page.next {
             Some(next) if next < head.last => after = next,
             Some(_) | None => break chain.finish(&head),
         }
     };
+
     let head = head.unwrap_or_default();
     let whole = verdict.is_ok();
     session.screen.show(&Verdict { intact: whole, read, head })?;
+
     match verdict {
         Ok(()) => Ok(0),
         Err(error) => {
@@ -178,6 +183,7 @@ impl Page for Entries {
             });
             (entry.number.to_string(), fields)
         };
+
         let by_number: Map = self.0.iter().map(shown).collect();
         nested::text(&Value::Object(by_number), nested::SALT)
     }
@@ -198,6 +204,7 @@ impl Page for Entries {
                 outcome.clone(),
             ]);
         }
+
         table
     }
 }

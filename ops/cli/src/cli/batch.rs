@@ -25,6 +25,7 @@ pub(crate) fn line(batch: &BatchView) -> String {
         (None, true) => ", paused",
         (None, false) => "",
     };
+
     let cooling_down = if batch.cooling_down > 0 {
         format!(", {} slots cooling down", batch.cooling_down)
     } else {
@@ -86,6 +87,7 @@ mod tests {
             failhard: true,
             slot_timeout_ms: 60_000,
         };
+
         let mut batch = BatchView {
             policy,
             slots: 30,
@@ -94,6 +96,7 @@ mod tests {
             cooling_down: 0,
             status: JobStatus::default(),
         };
+
         assert_eq!(line(&batch), "10% (30 at a time): 30 at work, 270 to come");
         batch.status.paused = true;
         batch.cooling_down = 2;
@@ -101,6 +104,7 @@ mod tests {
             line(&batch),
             "10% (30 at a time): 30 at work, 270 to come, 2 slots cooling down, paused"
         );
+
         batch.status.end_reason = Some(EndReason::Failhard);
         assert!(line(&batch).ends_with("ended: a minion failed"));
     }

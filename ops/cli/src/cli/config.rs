@@ -57,6 +57,7 @@ pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, Cl
             session.screen.show(&Shown(settings))?;
         }
     }
+
     Ok(0)
 }
 

@@ -34,9 +34,11 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
         "w" => 7 * 86_400_000,
         _ => return Err(DurationError::Form(text.into())),
     };
+
     if number.is_empty() {
         return Err(DurationError::Form(text.into()));
     }
+
     let milliseconds = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
     match milliseconds {
         Some(milliseconds) if milliseconds <= DAYS_MAX * 86_400_000 => {
@@ -64,9 +66,11 @@ mod tests {
         ] {
             assert_eq!(parse(text), Ok(Duration::from_millis(ms)), "{text}");
         }
+
         for bad in ["", "s", "-5s", "5x", "1.5h", "5 m", "ten"] {
             assert_eq!(parse(bad), Err(DurationError::Form(bad.into())));
         }
+
         for long in ["367d", "99999999999999999999", "18446744073709551615w"] {
             assert_eq!(parse(long), Err(DurationError::Long(long.into())));
         }

@@ -80,6 +80,7 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
                 .iter()
                 .map(|value| Secret::of_grain(&grain, value).public_key())
                 .collect();
+
             let terms = EnrolmentRequest {
                 keys: Vec::new(),
                 grain: Some(grain),
@@ -87,10 +88,12 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
                 uses,
                 ttl_ms: ttl.map(cast::millis),
             };
+
             for some in keys.chunks(SECRETS_PER_REQUEST_MAX) {
                 let request = EnrolmentRequest { keys: some.into(), ..terms.clone() };
                 session.client.post::<_, Vec<TokenId>>(PATH, &request).await?;
             }
+
             let all = list(session).await?.0;
             let in_order_of_file =
                 keys.iter().filter_map(|key| all.iter().find(|held| held.key == *key));
@@ -105,6 +108,7 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
             session.screen.note(&format!("{id} lets no more minions in."))?;
         }
     }
+
     Ok(0)
 }
 
@@ -171,9 +175,11 @@ impl Page for Enrolments {
                 expires.map_or_else(|| "never".into(), |expires| expires.to_string()),
             ]);
         }
+
         if self.0.is_empty() {
             table.note("There is no enrolment token, and no value of a grain.");
         }
+
         table
     }
 }

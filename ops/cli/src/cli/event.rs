@@ -102,6 +102,7 @@ impl Watch {
                         Ok(event) => event,
                         Err(error) => break Some(error.to_string()),
                     };
+
                     match serde_json::from_str::<Event>(&event.data) {
                         Ok(told) if told.tag == GAP && gaps + 1 < session.client.servers() => {
                             gaps += 1;
@@ -125,6 +126,7 @@ impl Watch {
                     }
                 },
             };
+
             if let Some(cause) = broken {
                 let server = session.client.server();
                 let behind =
@@ -134,6 +136,7 @@ impl Watch {
                     .warn(&format!("{server}: {cause}; going on at the next master{behind}"))?;
                 session.client.move_on();
             }
+
             sleep(RECONNECT_PAUSE).await;
         }
     }

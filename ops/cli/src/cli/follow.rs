@@ -93,6 +93,7 @@ impl Follow {
             }
             return Box::pin(self.next(tally, session)).await;
         }
+
         let stream = match events {
             Some(stream) => stream,
             None => {
@@ -101,6 +102,7 @@ impl Follow {
                     () = &mut *quiet => return Ok(Happened::Quiet),
                     code = &mut *interrupt => return Ok(Happened::Interrupted(code)),
                 };
+
                 match opened {
                     Ok(stream) => events.insert(stream),
                     Err(error)
@@ -115,12 +117,14 @@ impl Follow {
                 }
             }
         };
+
         let event = tokio::select! {
             event = stream.next() => event,
             () = sleep(progress::EVERY), if self.progress.is_some() => return self.look(tally, session).await,
             () = &mut *quiet => return Ok(Happened::Quiet),
             code = &mut *interrupt => return Ok(Happened::Interrupted(code)),
         };
+
         let event = match event {
             Ok(event) => event,
             Err(error) => return Ok(self.broken(error.to_string(), session)),
@@ -164,6 +168,7 @@ impl Follow {
             }
             Step::Returned(_) | Step::GivenUp(_) | Step::Nothing | Step::Done => {}
         }
+
         step
     }
 }

@@ -98,6 +98,7 @@ impl Global {
                 format!("{count} servers are named; name 1 to {SERVERS_MAX} with --server");
             return Err(CliError::Usage(message));
         }
+
         // The token is read once: its file may be a pipe.
         let token = self.token()?;
         let mut https = None;
@@ -122,6 +123,7 @@ impl Global {
                 }
             });
         }
+
         Ok(servers)
     }
 
@@ -167,6 +169,7 @@ impl Global {
         let Some(text) = std::env::var_os("SALTERN_TOKEN").filter(|text| !text.is_empty()) else {
             return Ok(None);
         };
+
         match text.to_str().and_then(Token::new) {
             Some(token) => Ok(Some(token)),
             None => Err(CliError::Usage(
@@ -183,10 +186,12 @@ fn token_from(path: &Path) -> Result<Token, CliError> {
             path.display()
         ))
     };
+
     let length = std::fs::metadata(path).map_err(|error| refuse(&error))?.len();
     if length > TOKEN_BYTES_MAX {
         return Err(refuse(&format!("it has {length} bytes, the limit is {TOKEN_BYTES_MAX}")));
     }
+
     let text = std::fs::read_to_string(path).map_err(|error| refuse(&error))?;
     Token::new(&text).ok_or_else(|| refuse(&"it holds no token"))
 }

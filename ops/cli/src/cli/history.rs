@@ -28,6 +28,7 @@ pub(super) async fn run(
         }
         outcome => outcome?,
     };
+
     let history: JobHistory = session.fresh(answer)?;
     session.screen.show(&HistoryPage(history))?;
     Ok(0)
@@ -58,9 +59,11 @@ impl Page for HistoryPage {
             let word = style::paint(KEY, &format!("{:9}", step.step.as_str()));
             out += &format!("    {at:27}  {word}  {}\n", style::clean(&step.text));
         }
+
         if let Some(remedy) = remedy {
             out += &format!("{}: {}\n", style::paint(HEAD, "What to do"), style::clean(remedy));
         }
+
         out
     }
 
@@ -70,6 +73,7 @@ impl Page for HistoryPage {
             let at = step.at.map(|at| at.to_string()).unwrap_or_default();
             table.row([at, step.step.as_str().into(), step.text.clone()]);
         }
+
         if let Some(remedy) = &self.0.remedy {
             table.note(format!("What to do: {remedy}"));
         }
@@ -92,6 +96,7 @@ mod tests {
             step,
             text: text.into(),
         };
+
         let history = JobHistory {
             jid: "20261123000630290107".parse().expect("a jid"),
             minion: MinionId::new("web-b").expect("an id"),
@@ -102,6 +107,7 @@ mod tests {
             ],
             remedy: Some("look at it".into()),
         };
+
         let expect = "20261123000630290107 on web-b: waiting
     2026-11-23T00:06:30.290128Z  opened     root asked m1
     now                          presence   web-b is ?away

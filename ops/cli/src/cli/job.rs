@@ -108,6 +108,7 @@ async fn why(jid: JobId, minion: Option<MinionId>, session: &mut Session) -> Res
     if let Some(minion) = minion {
         return super::history::run(jid, &minion, session).await;
     }
+
     let mut view = lookup::outline(jid, session).await?;
     view.missing.append(&mut view.unmatched);
     if view.missing.is_empty() {
@@ -115,6 +116,7 @@ async fn why(jid: JobId, minion: Option<MinionId>, session: &mut Session) -> Res
     } else if let Some(coverage) = view.coverage.filter(|coverage| !coverage.is_whole()) {
         session.screen.note(&format!("Who is connected is known from {coverage} only."))?;
     }
+
     session.screen.show(&Why(view.missing))?;
     Ok(0)
 }
@@ -149,10 +151,12 @@ fn headings(job: &JobSummary) -> Map {
         "Target-type": job.target.kind.as_str(),
         "User": job.user,
     });
+
     let mut headings = if let Value::Object(map) = entries { map } else { Map::new() };
     if let Some(stands) = &job.batch {
         headings.insert("Batch".into(), batch::line(stands).into());
     }
+
     headings
 }
 
@@ -227,18 +231,21 @@ impl Page for Shown {
         let mut entries = headings(&self.0.summary);
         entries.insert("Master".into(), self.0.master.as_str().into());
         entries.insert("Minions".into(), document(&self.0.minions));
+
         let result = |view: &saltern_wire::api::ReturnView| {
             json!({
                 "return": view.value, "retcode": view.retcode, "success": view.success,
                 "state": progress_word(view.state), "master": view.master, "duration_ms": view.duration_ms,
             })
         };
+
         let results: Map = self
             .0
             .returns
             .iter()
             .map(|(minion, view)| (minion.to_string(), result(view)))
             .collect();
+
         let missing: Map = self
             .0
             .missing
@@ -249,12 +256,14 @@ impl Page for Shown {
         if !results.is_empty() {
             entries.insert("Result".into(), results.into());
         }
+
         if !missing.is_empty() {
             entries.insert("Missing".into(), missing.into());
             if let Some(coverage) = self.0.coverage {
                 entries.insert("Missing-by".into(), coverage.to_string().into());
             }
         }
+
         nested::entry(&self.0.summary.jid.to_string(), &entries.into(), nested::SALT)
     }
 
@@ -270,6 +279,7 @@ impl Page for Shown {
                 view.value.as_str().map_or_else(|| view.value.to_string(), str::to_owned),
             ]);
         }
+
         for missing in self.0.missing.iter().chain(&self.0.unmatched) {
             table.row([
                 missing.minion.to_string(),
@@ -280,6 +290,7 @@ impl Page for Shown {
                 missing.reason.clone(),
             ]);
         }
+
         table
     }
 }
@@ -339,6 +350,7 @@ impl Page for Killing {
                 "{spared} that had not accepted {shown} will not be given it.\n"
             ));
         }
+
         match jid {
             Some(jid) => text.push_str(&format!(
                 "Asked {} to stop {shown}. Whether they did: saltern job show {jid}\n",
@@ -346,6 +358,7 @@ impl Page for Killing {
             )),
             None => text.push_str("No minion runs it.\n"),
         }
+
         text
     }
 
@@ -405,6 +418,7 @@ mod tests {
         root
 ";
         assert_eq!(style::plain(&text(&page, Format::Nested)), expect);
+
         let columns = "\
 JID                   FUNCTION           TARGET       STATE  RETURNED  USER
 20261123000528429535  saltutil.find_job  web-a,web-b  open   1/2       root
@@ -416,6 +430,7 @@ JID                   FUNCTION           TARGET       STATE  RETURNED  USER
     fn a_job_shows_who_is_missing_and_why() {
         let minion = |name: &str| MinionId::new(name).expect("an id");
         let missing = Missing::new(minion("web-b"), Progress::Waiting, "disconnected");
+
         let view = saltern_wire::api::ReturnView {
             value: json!(true),
             retcode: 0,
@@ -424,6 +439,7 @@ JID                   FUNCTION           TARGET       STATE  RETURNED  USER
             master: "m2".into(),
             duration_ms: 4,
         };
+
         let job = JobView {
             summary: summary(),
             master: "m1".into(),
@@ -434,6 +450,7 @@ JID                   FUNCTION           TARGET       STATE  RETURNED  USER
             unmatched: Vec::new(),
             next: None,
         };
+
         let shown = style::plain(&text(&Shown(job), Format::Nested));
         for part in [
             "    Missing:\n        ----------\n        web-b:\n            disconnected\n    \
@@ -442,6 +459,7 @@ JID                   FUNCTION           TARGET       STATE  RETURNED  USER
         ] {
             assert!(shown.contains(part), "{shown}");
         }
+
         assert_eq!(
             style::plain(&text(&Why(vec![missing]), Format::Nested)),
             "web-b:\n    waiting: disconnected\n"

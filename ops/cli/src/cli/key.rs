@@ -247,6 +247,7 @@ async fn decide(
         }
         outcome => outcome?,
     };
+
     let changes: KeyChanges = session.fresh(answer)?;
     for minion in &changes.contested {
         session.screen.warn(&format!(
@@ -254,13 +255,16 @@ async fn decide(
              {minion}`"
         ))?;
     }
+
     let changed = !changes.changed.is_empty();
     session.screen.show(&Decided { decision, keys: changes.changed })?;
     if changed {
         return Ok(0);
     }
+
     let takes = decision.takes(include_decided);
     session.screen.note(&format!("The {} does not match any {takes}.", selection.shown()))?;
+
     // "All of none" is done already; a name that is not there is a mistake.
     Ok(if selection.is_everything() { 0 } else { EXIT_NO_MATCH })
 }
@@ -443,6 +447,7 @@ mod tests {
             key("r", KeyState::Rejected),
         ];
         let page = KeyList { keys, only: None };
+
         let expect = "\u{1b}[32mAccepted Keys:\u{1b}[0m\n\
                       \u{1b}[35mDenied Keys:\u{1b}[0m\n\
                       \u{1b}[35md\u{1b}[0m\n\
@@ -465,6 +470,7 @@ mod tests {
         assert!(selection(Some("*"), false).is_everything());
         assert!(selection(Some("**"), false).is_everything());
         assert!(!selection(Some("web-*"), false).is_everything());
+
         let one = Selection { glob: None, all: false, fingerprint: Some("ABABABAB".into()) };
         assert!(!one.is_everything() && one.matches(&key("x", KeyState::Pending)));
     }

@@ -51,6 +51,7 @@ pub fn time(text: &str) -> Result<LogicalTime, String> {
             SystemClock::new().wall_unix_micros().saturating_sub(ago),
         ));
     }
+
     let salts = || {
         ["%Y, %b %d %H:%M:%S%.f", "%Y, %b %d %H:%M", "%Y, %b %d"]
             .iter()
@@ -85,6 +86,7 @@ pub async fn jobs(
             ("since", filter.since.map(|time| time.unix_micros().to_string())),
             ("until", filter.until.map(|time| time.unix_micros().to_string())),
         ];
+
         let given: Vec<_> = parameters
             .iter()
             .filter_map(|(name, value)| Some((*name, value.as_deref()?)))
@@ -97,6 +99,7 @@ pub async fn jobs(
             break;
         }
     }
+
     Ok(found)
 }
 
@@ -108,6 +111,7 @@ pub async fn job(jid: JobId, session: &mut Session) -> Result<JobView, CliError>
         view.returns.extend(page.returns);
         view.next = page.next;
     }
+
     view.missing.retain(|missing| !view.returns.contains_key(&missing.minion));
     view.summary.returned = cast::saturating::<u32>(view.returns.len());
     Ok(view)
@@ -145,6 +149,7 @@ pub async fn unmatched(target: &Target, session: &mut Session) -> Result<Vec<Mis
     if unmatched(&|_| false).map_err(invalid)?.is_empty() {
         return Ok(Vec::new());
     }
+
     let answer = session.client.get("/v1/keys", "").await?;
     let keys: Vec<KeyView> = session.fresh(answer)?;
     let state = |id: &MinionId| {
@@ -192,6 +197,7 @@ mod tests {
                 "{text}"
             );
         }
+
         assert!(time("2h").expect("a span") < time("1h").expect("a span"));
         assert!(time("last night").is_err_and(|error| error.contains("is not a time")));
     }

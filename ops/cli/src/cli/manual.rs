@@ -47,6 +47,7 @@ fn page(mut command: Command) -> io::Result<String> {
             write_subcommand(subcommand, &mut out)?;
         }
     }
+
     if let Some(notes) = command.get_after_help() {
         writeln!(out, ".SH NOTES")?;
         write_verbatim(&notes.to_string(), &mut out)?;
@@ -82,6 +83,7 @@ fn write_subcommand(command: &Command, out: &mut Vec<u8>) -> io::Result<()> {
     if let Some(examples) = command.get_after_help() {
         write_verbatim(&examples.to_string(), out)?;
     }
+
     Ok(())
 }
 
@@ -100,6 +102,7 @@ fn write_own_options(command: &Command, out: &mut Vec<u8>) -> io::Result<()> {
             writeln!(out, "{line}")?;
         }
     }
+
     Ok(())
 }
 
@@ -131,6 +134,7 @@ mod tests {
         ] {
             assert!(text.contains(part), "no {part:?}");
         }
+
         assert!(
             !text.lines().any(|line| line.starts_with('\'')),
             "a line would be taken for a command"

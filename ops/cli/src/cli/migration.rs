@@ -101,6 +101,7 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
     if !assessment.ready && arguments.site.pillar_root.is_empty() {
         screen.warn("the pillar is empty: --pillar-root names its directory")?;
     }
+
     screen.show(&assessment)?;
     Ok((!assessment.ready).into())
 }
@@ -119,17 +120,20 @@ pub async fn state(command: StateCommand, screen: &mut Screen) -> Result<u8, Cli
         Ok(cases) => Cases(cases),
         Err(code) => return Ok(code),
     };
+
     if cases.0.is_empty() {
         screen.error(
             "the tree has no test: put NAME.test.yaml beside NAME.sls, or see --file-root",
         )?;
         return Ok(EXIT_NO_MATCH);
     }
+
     screen.show(&cases)?;
     if let Some(path) = junit {
         let named = |error| std::io::Error::other(format!("{}: {error}", path.display()));
         std::fs::write(&path, cases.junit()).map_err(named)?;
     }
+
     Ok((count(&cases.0, Some(false)) > 0).into())
 }
 
@@ -147,6 +151,7 @@ impl Site {
         command.args(
             self.minion_config.iter().flat_map(|path| ["--config".as_ref(), path.as_os_str()]),
         );
+
         for (flag, dirs) in [("--file-root", file_root), ("--pillar-root", &self.pillar_root)] {
             for path in dirs {
                 std::fs::read_dir(path).map_err(|error| CliError::Input {
@@ -156,6 +161,7 @@ impl Site {
                 command.arg(flag).arg(path);
             }
         }
+
         Ok(command)
     }
 }
@@ -166,6 +172,7 @@ async fn answer<T: DeserializeOwned>(mut command: Command) -> Result<Result<T, u
         path: minion_program(),
         cause: format!("{error}; this needs the package saltern-minion, in the same version"),
     };
+
     let output = async { command.spawn()?.wait_with_output().await }
         .await
         .map_err(|error| unusable(&error))?;
@@ -176,6 +183,7 @@ async fn answer<T: DeserializeOwned>(mut command: Command) -> Result<Result<T, u
             .and_then(|code| u8::try_from(code).ok())
             .unwrap_or(EXIT_INTERNAL)));
     }
+
     serde_json::from_slice(&output.stdout).map(Ok).map_err(|error| unusable(&error))
 }
 
@@ -190,6 +198,7 @@ impl Page for Assessment {
         } else {
             format!("{} minions", self.minions.len())
         };
+
         let mut text =
             format!("{} SLS, rendered for {whom}\n\n{}\n", self.sls, paint(HEAD, "Built in"));
         for (function, places) in &self.native {
@@ -203,6 +212,7 @@ impl Page for Assessment {
                 clean(places.first().map_or("", String::as_str))
             );
         }
+
         // The gravest stand next to the verdict.
         for findings in self.findings.chunk_by(|a, b| a.kind == b.kind).rev() {
             text += &format!("\n{}\n", paint(HEAD, heading(findings[0].kind)));
@@ -210,6 +220,7 @@ impl Page for Assessment {
                 clean(&format!("  {}:{}: {}", found.file, found.line, found.message)) + "\n"
             }));
         }
+
         text.extend(
             self.same_as_salt
                 .map(|same| format!("\nStock Salt gives the same data in {same} renderings.\n")),
@@ -268,6 +279,7 @@ impl Cases {
                 "  <testsuite name=\"{file}\" tests=\"{tests}\" failures=\"{failures}\" \
                  skipped=\"{skipped}\">\n"
             );
+
             for case in cases {
                 let body = match case.result {
                     Some(true) => String::new(),
@@ -279,8 +291,10 @@ impl Cases {
                     xml(&case.name)
                 );
             }
+
             text += "  </testsuite>\n";
         }
+
         text + "</testsuites>\n"
     }
 }
@@ -305,6 +319,7 @@ impl Page for Cases {
                     paint(style, &format!("{:<7}", word(case))),
                     clean(&case.name)
                 );
+
                 text.extend(
                     case.comment
                         .lines()
@@ -313,6 +328,7 @@ impl Page for Cases {
                 );
             }
         }
+
         let [passed, failed, skipped] =
             [Some(true), Some(false), None].map(|result| count(&self.0, result));
         format!("{text}\n{passed} passed, {failed} failed, {skipped} skipped\n")

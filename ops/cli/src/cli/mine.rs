@@ -40,6 +40,7 @@ pub async fn run(command: MineCommand, session: &mut Session) -> Result<u8, CliE
             .screen
             .note(&format!("No minion that {target} matches has published {function}."))?;
     }
+
     let code = lookup::report_unmatched(&lookup::unmatched(&target, session).await?, session)?;
     Ok(if found { code } else { EXIT_NO_MATCH })
 }

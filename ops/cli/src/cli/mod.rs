@@ -281,6 +281,7 @@ impl CliError {
 pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dyn Entropy>) -> u8 {
     let mut screen = Screen::standard(cli.global.output, cli.global.color);
     let advice = cli.global.advice_when_denied();
+
     let end = if cli.global.request_id.is_some() && !cli.command.takes_request_id() {
         let message = "--request-id repeats a write whose outcome was unknown, \
                        and this command sends no such write: leave it out";
@@ -292,6 +293,7 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
                 if cli.global.as_of {
                     session.show_as_of();
                 }
+
                 let end = match cli.global.watch {
                     None => command.run(&mut session).await,
                     Some(every) => watching::run(command, every, asked_again, &mut session).await,
@@ -319,6 +321,7 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
             }
         }
     };
+
     end.unwrap_or_else(|error| {
         let code = error.exit_code();
         if code != EXIT_PIPE {
@@ -342,6 +345,7 @@ impl Command {
             command,
             Asking::Files(files::FilesCommand::Push(_) | files::FilesCommand::Update)
         );
+
         let is_read = watching::is_read(command)
             || matches!(
                 command,

@@ -55,6 +55,7 @@ pub async fn run(command: PillarCommand, session: &mut Session) -> Result<u8, Cl
         Some(key) => session.screen.show(&Explained { key, view })?,
         None => session.screen.show(&Shown { minion, pillar: view.value })?,
     }
+
     Ok(0)
 }
 
@@ -99,6 +100,7 @@ impl Page for Explained {
             "" => format!("{place} says {value}"),
             via => format!("{place} says {value} ({environment}, from {via})"),
         };
+
         let made_by: Value = self.view.origins.iter().map(line).collect();
         nested::entry(
             &self.key,

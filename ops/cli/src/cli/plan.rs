@@ -103,6 +103,7 @@ pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliE
         }
         PlanCommand::Deploy(selection) => (selection.submit(DEPLOY)?, selection.waiting),
     };
+
     let answer = session.client.post("/v1/jobs", &submit).await?;
     let submitted: Submitted = session.fresh(answer)?;
     let jid = submitted.jid;
@@ -114,6 +115,7 @@ pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliE
         }
         Err(error) => Err(error),
     };
+
     ended.inspect_err(|_| lookup::name_job(jid, "saltern job show", session))
 }
 
@@ -159,6 +161,7 @@ fn submission(target: Target, function: &str, words: Vec<String>) -> Submit {
 async fn wait(mut tally: Tally, waiting: Waiting, session: &mut Session) -> Result<(), CliError> {
     let mut follow = Follow::new(tally.jid, Duration::from_secs(waiting.timeout));
     follow.show_progress();
+
     loop {
         match follow.next(&mut tally, session).await? {
             Happened::Step(Step::Done) => return Ok(()),
@@ -193,6 +196,7 @@ async fn show(command: &PlanCommand, id: PlanId, session: &mut Session) -> Resul
     if is_drift {
         keep_drift(&mut all);
     }
+
     session.screen.show(&all)?;
     match (command, all.plan) {
         (_, Some(plan)) if !all.changes.is_empty() => {
@@ -214,6 +218,7 @@ async fn show(command: &PlanCommand, id: PlanId, session: &mut Session) -> Resul
             .screen
             .note(&format!("Every state of every minion: saltern job show {}", id.jid))?,
     }
+
     let failed = !all.errors.is_empty()
         || all.changes.iter().any(|change| {
             (is_drift && change.state.is_drift()) || change.state.status.is_failure()
@@ -235,6 +240,7 @@ fn keep_drift(all: &mut Changes) {
     {
         return;
     }
+
     let others = all
         .changes
         .extract_if(.., |change| !change.state.is_drift() && !change.state.status.is_failure());
@@ -243,6 +249,7 @@ fn keep_drift(all: &mut Changes) {
     for minion in all.changes.iter().flat_map(|change| &change.minions) {
         others.remove(minion);
     }
+
     all.unchanged.extend(others);
     all.unchanged.sort();
 }

@@ -41,6 +41,7 @@ fn lines(missing: Vec<Missing>) -> Vec<String> {
             places.entry(style::clean(place).to_string()).or_default().push(minion.to_string());
         }
     }
+
     let line = |(place, minions): (String, Vec<String>)| match minions.split_at_checked(NAMES_MAX) {
         Some((first, rest @ [_, ..])) => {
             format!("{} and {} more: {place}", first.join(", "), rest.len())

@@ -125,6 +125,7 @@ enum End {
 pub async fn run(arguments: RunArguments, session: &mut Session) -> Result<u8, CliError> {
     let submit = arguments.submit()?;
     session.client.set_patience(Duration::from_secs(arguments.timeout));
+
     let answer = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
         Err(error) if error.refusal() == Some(ApiErrorCode::NoMatch) => {
             session
@@ -136,6 +137,7 @@ pub async fn run(arguments: RunArguments, session: &mut Session) -> Result<u8, C
         }
         outcome => outcome?,
     };
+
     let submitted: Submitted = session.fresh(answer)?;
     let jid = submitted.jid;
     let ended = attend(&arguments, submitted, session).await;
@@ -152,6 +154,7 @@ async fn attend(
         session.screen.show(&Sent { function: &arguments.function, submitted: &submitted })?;
         return lookup::report_unmatched(&submitted.unmatched, session);
     }
+
     if arguments.verbose {
         session.screen.note(&format!(
             "Executing job with jid {}\n{}\n",
@@ -161,12 +164,14 @@ async fn attend(
     } else if arguments.show_jid {
         session.screen.note(&format!("jid: {}", submitted.jid))?;
     }
+
     let mut tally = Tally::new(arguments.function.clone(), submitted);
     let end = follow(arguments, &mut tally, session).await?;
     if let End::Interrupted(code) = end {
         session.screen.note(&format!("\nThis job's jid is {}.\n{}", tally.jid, look_up(&tally)))?;
         return Ok(code);
     }
+
     let lost = account(arguments, &mut tally, session).await?;
     report(arguments, &tally, session)?;
     match lost {
@@ -185,6 +190,7 @@ async fn follow(
     if catalog::is_in_state_module(&arguments.function) {
         follow.show_progress();
     }
+
     loop {
         match follow.next(tally, session).await? {
             Happened::Step(Step::Returned(minion)) => {
@@ -212,6 +218,7 @@ async fn account(
     if tally.is_settled() {
         return Ok(None);
     }
+
     match lookup::catch_up(tally, session).await {
         Ok(returned) => {
             for minion in returned {
@@ -243,6 +250,7 @@ fn show_return(
     if arguments.at_end {
         return Ok(());
     }
+
     match session.screen.format() {
         Format::Nested => session.screen.data(&nested_return(tally, minion))?,
         Format::Ndjson => {
@@ -293,9 +301,11 @@ fn report(arguments: &RunArguments, tally: &Tally, session: &mut Session) -> Res
             }
         }
     }
+
     if missing.iter().any(may_return) {
         session.screen.note(&look_up(tally))?;
     }
+
     if arguments.summary {
         if session.screen.format().is_for_people() {
             session.screen.data(&tally.summary())?;
@@ -303,6 +313,7 @@ fn report(arguments: &RunArguments, tally: &Tally, session: &mut Session) -> Res
             session.screen.note(tally.summary().trim_end())?;
         }
     }
+
     if tally.failures() > 0 {
         session.screen.error("Minions returned with non-zero exit code")?;
     }
@@ -310,6 +321,7 @@ fn report(arguments: &RunArguments, tally: &Tally, session: &mut Session) -> Res
         let all = tally.returns().len() + missing.len();
         session.screen.error(&format!("{} of {all} minions did not return", missing.len()))?;
     }
+
     Ok(())
 }
 
@@ -371,9 +383,11 @@ impl Page for Returned<'_> {
                 | Value::Array(_)
                 | Value::Object(_) => view.value.to_string(),
             };
+
             let result = if view.success { "ok" } else { "failed" };
             table.row([minion.to_string(), result.into(), view.retcode.to_string(), shown]);
         }
+
         for missing in self.0.missing() {
             table.row([
                 missing.minion.to_string(),
@@ -382,6 +396,7 @@ impl Page for Returned<'_> {
                 missing.reason,
             ]);
         }
+
         table
     }
 }

@@ -72,6 +72,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("token-list", list::<TokenRecord>()),
         ("token-whoami", one::<WhoAmI>()),
     ];
+
     std::fs::create_dir_all(dir)?;
     let mut written = Vec::new();
     for (name, schemas) in commands {
@@ -81,6 +82,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
             written.push(path);
         }
     }
+
     Ok(written)
 }
 

@@ -56,6 +56,7 @@ impl Given {
             minions: self.minions.clone(),
             labels: self.labels.iter().cloned().collect(),
         };
+
         if readers.labels.len() < self.labels.len() {
             return Err(CliError::Usage(
                 "a label is named twice, and no minion has two values of one: \
@@ -99,6 +100,7 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
             session.screen.note(&format!("The secret {name} is deleted."))?;
         }
     }
+
     Ok(0)
 }
 

@@ -55,6 +55,7 @@ impl Session {
                 answer.master
             ))?;
         }
+
         if self.shows_as_of {
             let Answer { revision, as_of, stale_ms, master, .. } = &answer;
             if self.screen.format().is_for_people() {
@@ -65,6 +66,7 @@ impl Session {
             }
             self.screen.stamp(json!({ "revision": revision, "as_of": as_of, "stale_ms": stale_ms, "master": master }));
         }
+
         Ok(answer.value)
     }
 
@@ -76,6 +78,7 @@ impl Session {
                 format!("{question} Cannot ask, stdin is not a terminal: add --yes to go ahead");
             return Err(CliError::Usage(message));
         }
+
         self.screen.ask(&format!("{question} Proceed? [y/N] "))?;
         let mut line = String::new();
         stdin.lock().read_line(&mut line)?;

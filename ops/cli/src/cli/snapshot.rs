@@ -78,6 +78,7 @@ pub async fn run(
                     format!("{} exists: choose another name, or add --force", file.display());
                 return Err(CliError::Usage(message));
             }
+
             let reply = client.download("/v1/snapshot").await?;
             let server = client.server();
             let verified = save(reply, &file, &server).await?;
@@ -89,12 +90,14 @@ pub async fn run(
                 screen.show(&Inspected { file, verified })?;
                 return Ok(1);
             }
+
             if screen.format() == Format::Nested {
                 screen.note(
                     "Whole and on the disk. Restoring it needs the root key that `saltern-master \
                      init` wrote.",
                 )?;
             }
+
             screen.show(&Inspected { file, verified })?;
         }
         SnapshotCommand::Inspect { file } => {
@@ -107,6 +110,7 @@ pub async fn run(
                 screen.show(&Inspected { file, verified })?;
                 return Ok(0);
             }
+
             let bytes = verified.bytes;
             let sections = verified.sections;
             let by = &verified.written_by;
@@ -116,6 +120,7 @@ pub async fn run(
             ))?;
         }
     }
+
     Ok(0)
 }
 
@@ -127,8 +132,10 @@ async fn save(mut reply: Reply, file: &Path, server: &str) -> Result<Verified, C
     let named = |path: &Path, error: io::Error| {
         CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", path.display())))
     };
+
     // Before the file exists: a signal must not leave it behind.
     let asked = asked_to_end();
+
     let mut options = OpenOptions::new();
     let mut out = options
         .write(true)
@@ -141,6 +148,7 @@ async fn save(mut reply: Reply, file: &Path, server: &str) -> Result<Verified, C
         taken = take(&mut reply, &mut out, &part, server) => taken,
         code = asked => Err(CliError::Interrupted(code)),
     };
+
     let verified = match taken {
         Ok(verified) => verified,
         Err(error) => {
@@ -149,6 +157,7 @@ async fn save(mut reply: Reply, file: &Path, server: &str) -> Result<Verified, C
             return Err(error);
         }
     };
+
     out.sync_all().map_err(|error| named(&part, error))?;
     std::fs::rename(&part, file).map_err(|error| named(file, error))?;
     let parent =
@@ -172,6 +181,7 @@ async fn take(
             failure: ApiError::new(ApiErrorCode::Busy, message),
         })
     };
+
     let mut reader = Reader::new();
     loop {
         let piece = match tokio::time::timeout(SILENCE_MAX, reply.chunk()).await {
@@ -189,11 +199,13 @@ async fn take(
                 return Err(broke_off(format!("nothing came for {} s", SILENCE_MAX.as_secs())));
             }
         };
+
         reader.push(&piece).map_err(|error| broke_off(error.to_string()))?;
         out.write_all(&piece).map_err(|error| {
             CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", part.display())))
         })?;
     }
+
     reader.finish().map_err(|error| broke_off(error.to_string()))
 }
 
@@ -201,6 +213,7 @@ async fn take(
 fn read(file: &Path) -> Result<Verified, CliError> {
     let failed = |cause: String| CliError::Input { path: file.into(), cause };
     let wrong = |error: ArchiveError| CliError::Archive { path: file.into(), error };
+
     let mut open = File::open(file).map_err(|error| failed(error.to_string()))?;
     let mut reader = Reader::new();
     let mut piece = vec![0; READ_BYTES];
@@ -283,6 +296,7 @@ impl Page for Inspected {
             "JOBS",
             "RETURNS",
         ]);
+
         let Verified { head, end, bytes, .. } = &self.verified;
         let count = |name: &str| end.counts.get(name).copied().unwrap_or(0).to_string();
         table.row([
@@ -295,6 +309,7 @@ impl Page for Inspected {
             count("jobs"),
             count("returns"),
         ]);
+
         table
     }
 }

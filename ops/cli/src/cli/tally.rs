@@ -51,6 +51,7 @@ impl Tally {
             .into_iter()
             .map(|missing| (missing.minion.clone(), missing))
             .collect();
+
         let targeted = submitted.targeted.into_iter().chain(missing.keys().cloned()).collect();
         Self {
             jid: submitted.jid,
@@ -93,6 +94,7 @@ impl Tally {
                 new.push(minion);
             }
         }
+
         for missing in view.missing {
             if self.owes(&missing.minion) {
                 self.missing.insert(missing.minion.clone(), missing);
@@ -331,6 +333,7 @@ mod tests {
             "missing": [{"minion": "web-b", "reason": "expired"}],
         });
         assert_eq!(tally.document(), expect);
+
         let line = json!({"minion": "web-a", "return": true, "retcode": 0, "success": true, "master": "m1"});
         assert_eq!(tally.line(&id("web-a")), Some(line));
         assert_eq!(tally.line(&id("web-b")), None);
@@ -349,6 +352,7 @@ mod tests {
     fn the_summary_is_salts() {
         let mut tally = tally();
         tally.handle_event(returned("web-a", json!(true), 0));
+
         let expect = "
 
 -------------------------------------------

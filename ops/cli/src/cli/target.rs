@@ -40,6 +40,7 @@ impl TargetOptions {
             (_, _, _, true) => TargetKind::Compound,
             (false, false, false, false) => TargetKind::Glob,
         };
+
         let target = Target { kind, expression };
         match target.job_matcher(&mut Budget::full()) {
             Ok(_) => Ok(target),

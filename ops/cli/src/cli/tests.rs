@@ -102,11 +102,13 @@ fn every_command_shows_an_example() {
             let help = command.clone().render_long_help().to_string();
             assert!(help.contains("Example"), "{path} has no example:\n{help}");
         }
+
         assert!(command.get_about().is_some(), "{path} does not say what it is");
         for inner in command.get_subcommands().filter(|inner| inner.get_name() != "help") {
             look(inner, &path);
         }
     }
+
     look(&Cli::command(), "");
 }
 

@@ -75,11 +75,13 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
                 ttl_ms: cast::millis(ttl),
                 client_token: brought,
             };
+
             let answer = session.client.post("/v1/tokens", &body).await?;
             let made: NewToken = session.fresh(answer)?;
             let name = made.record.name.clone();
             let expires = made.record.expires;
             session.screen.show(&Made(NewToken { token: Some(token.text()), ..made }))?;
+
             if session.screen.format() == Format::Nested {
                 session.screen.note(&format!(
                     "This is the token {name}, good until {expires}. \
@@ -107,6 +109,7 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
             session.screen.show(&Who(who))?;
         }
     }
+
     Ok(0)
 }
 
@@ -175,6 +178,7 @@ impl Page for Tokens {
                 created_by.clone(),
             ]);
         }
+
         table
     }
 }

@@ -32,6 +32,7 @@ pub(super) fn is_read(command: &Asking) -> bool {
     if let Asking::Files(command) = command {
         return command.is_read();
     }
+
     matches!(
         command,
         Asking::Mine(_)
@@ -74,6 +75,7 @@ pub(super) async fn run(
     if !is_read(&command) {
         return Err(CliError::Usage(NO_READ.into()));
     }
+
     let mut next = Some(command);
     repeat(every, session, async |session| match next.take().or_else(&again) {
         Some(command) => command.run(session).await.map(Some),
@@ -93,6 +95,7 @@ pub(super) async fn look(
     if !is_look(&command) {
         return Err(CliError::Usage(NO_READ.into()));
     }
+
     let mut next = Some(command);
     repeat(every, screen, async |screen| match next.take().or_else(super::again) {
         Some(command) => command.run(global, entropy, screen).await.map(Some),
@@ -119,10 +122,12 @@ async fn repeat<S: AsMut<Screen>>(
         } else if number > 0 && screen.format().is_for_people() {
             screen.data("\n")?;
         }
+
         let end = tokio::select! {
             end = once(to) => end,
             _ = &mut interrupt => return Ok(0),
         };
+
         code = match end {
             Ok(Some(code)) => code,
             Ok(None) => break,
@@ -133,11 +138,13 @@ async fn repeat<S: AsMut<Screen>>(
             }
             Err(error) => return Err(error),
         };
+
         tokio::select! {
             () = sleep(every.max(PAUSE_MIN)) => {}
             _ = &mut interrupt => return Ok(0),
         }
     }
+
     Ok(code)
 }
 
@@ -159,6 +166,7 @@ mod tests {
                 command => is_look(&command),
             }
         };
+
         for line in [
             "key list",
             "key show *",
@@ -183,6 +191,7 @@ mod tests {
         ] {
             assert!(is_watched(line), "{line}");
         }
+
         for line in [
             "run * test.ping",
             "key accept web-1",

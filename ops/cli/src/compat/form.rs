@@ -60,6 +60,7 @@ impl Form {
         if let Some(run) = self.states.and_then(|states| states.entry(name, value, failed)) {
             return run;
         }
+
         match self.outputter {
             Outputter::Nested | Outputter::Highstate => {
                 nested::entry(name, value, if failed { nested::FAILED } else { nested::SALT })
@@ -118,6 +119,7 @@ pub fn json(value: &Value, indent: i32) -> String {
         }
         Err(_) => value.serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, Spaced)),
     };
+
     match written {
         Ok(()) => visible(&String::from_utf8_lossy(&bytes)) + "\n",
         // A Vec takes every byte and a Value has no unrepresentable part; the compact form cannot
@@ -203,28 +205,33 @@ mod tests {
         let value = json!({"web-a": {"up": [true, null], "it's": "a\nb"}});
         check(Outputter::Nested, None, &json!({"web-a": true}), "web-a:\n    True\n");
         check(Outputter::Json, None, &json!({"web-a": true}), "{\n    \"web-a\": true\n}\n");
+
         check(
             Outputter::Json,
             Some(2),
             &json!({"web-a": [1]}),
             "{\n  \"web-a\": [\n    1\n  ]\n}\n",
         );
+
         let line = "{\"web-a\": {\"up\": [true, null], \"it's\": \"a\\nb\"}}\n";
         check(Outputter::Json, Some(-1), &value, line);
         check(Outputter::Yaml, None, &json!({"web-a": true}), "web-a: true\n");
         check(Outputter::Raw, None, &value, "{'web-a': {'up': [True, None], \"it's\": 'a\\nb'}}\n");
+
         check(
             Outputter::Txt,
             None,
             &json!({"web-a": "a\nb", "web-b": 1}),
             "web-a: a\nweb-a: b\nweb-b: 1\n",
         );
+
         check(
             Outputter::NewlineValuesOnly,
             None,
             &json!({"web-a": "x", "web-b": [1, true]}),
             "x\n1\nTrue\n",
         );
+
         check(Outputter::Quiet, None, &value, "");
     }
 

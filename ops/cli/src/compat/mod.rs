@@ -236,6 +236,7 @@ impl Common {
             path: path.clone(),
             cause: error.to_string(),
         };
+
         let file = options.open(path).map_err(input)?;
         Ok(Screen::new(
             Box::new(file),
@@ -273,6 +274,7 @@ pub async fn main(
         Ok(matches) => matches,
         Err(error) => return complain(salt_command, &error),
     };
+
     let end = match salt_command {
         SaltCommand::Salt => run(&matches, entropy, salt::run).await,
         SaltCommand::SaltKey => run(&matches, entropy, salt_key::run).await,
@@ -280,6 +282,7 @@ pub async fn main(
         SaltCommand::SaltCp => run(&matches, entropy, salt_cp::run).await,
         SaltCommand::SaltCall => salt_call::run(&matches).await,
     };
+
     end.unwrap_or_else(|error| {
         let code = error.exit_code();
         if code != EXIT_PIPE {
@@ -311,6 +314,7 @@ fn complain(salt_command: SaltCommand, error: &clap::Error) -> u8 {
         eprintln!("ERROR: {} does not take {flag} here: {}", salt_command.name(), refused.instead);
         return EXIT_USAGE;
     }
+
     // Nothing is left to tell if the terminal is gone.
     let _ = error.print();
     if error.use_stderr() { EXIT_USAGE } else { 0 }

@@ -166,6 +166,7 @@ impl Arguments {
             (_, _, _, true) => TargetKind::Compound,
             (false, false, false, false) => TargetKind::Glob,
         };
+
         // Salt's lists may have blanks between the names.
         let names = || {
             self.expression
@@ -174,6 +175,7 @@ impl Arguments {
                 .collect::<Vec<_>>()
                 .join(",")
         };
+
         let expression = if kind == TargetKind::List { names() } else { self.expression.clone() };
         let target = Target { kind, expression };
         match target.job_matcher(&mut Budget::full()) {
@@ -226,6 +228,7 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
         }
         outcome => outcome?,
     };
+
     let submitted: Submitted = session.fresh(answer)?;
     let jid = submitted.jid;
     let ended = attend(&arguments, submitted, session).await;
@@ -244,6 +247,7 @@ async fn attend(
         arguments.common.document(&json!({ "jid": jid }), session)?;
         return lookup::report_unmatched(&submitted.unmatched, session);
     }
+
     if arguments.verbose {
         arguments
             .common
@@ -251,6 +255,7 @@ async fn attend(
     } else if arguments.show_jid {
         arguments.common.say(&format!("jid: {jid}"), session)?;
     }
+
     let mut tally = Tally::new(arguments.function.clone(), submitted);
     let followed =
         follow(arguments, Duration::from_secs(arguments.timeout), &mut tally, session).await;
@@ -259,6 +264,7 @@ async fn attend(
         tally.handle_silence("it was not waited for");
         session.screen.data(&arguments.paper().together(&tally))?;
     }
+
     let code = broken_off?;
     session.screen.note(&format!(
         "\n\
@@ -268,6 +274,7 @@ async fn attend(
          completion. To look up the return data for this job later, run the following command:\n\n\
          salt-run jobs.lookup_jid {jid}"
     ))?;
+
     Ok(code)
 }
 
@@ -377,12 +384,14 @@ fn report(arguments: &Arguments, tally: &Tally, session: &mut Session) -> Result
             &missing.iter().map(|missing| paper.missing(tally.jid, missing)).collect::<String>(),
         )?;
     }
+
     if arguments.summary && arguments.common.out.is_none_or(|out| out == Outputter::Nested) {
         session.screen.data(&tally.summary())?;
     }
     if tally.failures() > 0 || !missing.is_empty() {
         session.screen.error("Minions returned with non-zero exit code")?;
     }
+
     if !missing.is_empty() && (!paper.tells_missing || arguments.at_end) {
         let names: Vec<String> = missing
             .iter()
@@ -395,6 +404,7 @@ fn report(arguments: &Arguments, tally: &Tally, session: &mut Session) -> Result
             names.join(", ")
         ))?;
     }
+
     Ok(tally.exit_code())
 }
 
@@ -412,6 +422,7 @@ impl Paper {
         if !self.batch {
             return self.form.entry(minion.as_str(), &view.value, !view.success);
         }
+
         let mut map = Map::new();
         map.insert(minion.to_string(), view.value.clone());
         map.insert("jid".into(), jid.to_string().into());
@@ -442,6 +453,7 @@ impl Paper {
             .iter()
             .map(|(minion, view)| (minion.to_string(), view.value.clone()))
             .collect();
+
         if self.form.outputter == Outputter::Nested && self.tells_missing {
             let entry = |missing: &Missing| {
                 (missing.minion.to_string(), missing_text(tally.jid, missing).into())
@@ -459,6 +471,7 @@ fn missing_text(jid: JobId, missing: &Missing) -> String {
     } else {
         "No response"
     };
+
     let first = format!("Minion did not return. [{word}]\nWhy: {}", missing.reason);
     match missing.state {
         Progress::Waiting | Progress::Accepted | Progress::Held => format!(

@@ -83,16 +83,19 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     if let Some(id) = &arguments.id {
         command.args(["--id", id]);
     }
+
     for (flag, dirs) in
         [("--file-root", &arguments.file_root), ("--pillar-root", &arguments.pillar_root)]
     {
         command.args(dirs.iter().flat_map(|dir| [flag.as_ref(), dir.as_os_str()]));
     }
+
     command.args(arguments.local.then_some("--local"));
     command.args(arguments.retcode_passthrough.then_some("--retcode-passthrough"));
     command.args(["--log-level", log_level(arguments.common.log_level.as_deref())]);
     command.arg("--").arg(&arguments.function).args(&arguments.arguments);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
+
     // `output` would take stderr away from the operator.
     let output = async { command.spawn()?.wait_with_output().await }.await.map_err(|error| {
         let cause =
@@ -104,6 +107,7 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
         .code()
         .and_then(|code| u8::try_from(code).ok())
         .unwrap_or(crate::cli::EXIT_INTERNAL);
+
     match serde_json::from_slice::<Value>(&output.stdout) {
         Ok(value) => screen.data(&arguments.common.form().of(&arguments.function).entry(
             "local",
@@ -119,6 +123,7 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
             return Err(CliError::Input { path: program, cause });
         }
     }
+
     Ok(code)
 }
 

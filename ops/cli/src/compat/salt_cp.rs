@@ -105,6 +105,7 @@ impl Parts {
             if arguments.sources.len() > 1 || source.is_dir() || arguments.dest.ends_with('/') {
                 dest.extend(source.file_name());
             }
+
             Boundary::new(source, &links, &[])
                 .and_then(|boundary| parts.add(&boundary, source, Path::new(""), &dest))
                 .map_err(|error| CliError::Input {
@@ -112,6 +113,7 @@ impl Parts {
                     cause: error.to_string(),
                 })?;
         }
+
         Ok(parts)
     }
 
@@ -126,12 +128,14 @@ impl Parts {
         let file = boundary.open(inside)?;
         let found = file.metadata()?;
         self.bytes += found.len().max(ENTRY_BYTES);
+
         if self.bytes > BYTES_MAX {
             let remedy = "put it into the state tree, and run cp.get_file or cp.get_dir";
             return Err(io::Error::other(format!(
                 "salt-cp copies at most 16 MiB in 1,024 files: {remedy}"
             )));
         }
+
         if found.is_dir() {
             self.keywords.push(json!({ "dest": dest.to_string_lossy() }));
             let add = |name: std::ffi::OsString| {
@@ -139,14 +143,17 @@ impl Parts {
             };
             return boundary.names(inside)?.into_iter().try_for_each(add);
         }
+
         if !found.is_file() {
             return Err(io::Error::other(format!(
                 "{} is neither a file nor a directory",
                 source.display()
             )));
         }
+
         let mut content = Vec::new();
         file.take(BYTES_MAX).read_to_end(&mut content)?;
+
         for start in (0..content.len().max(1)).step_by(CHUNK_BYTES) {
             let end = content.len().min(start + CHUNK_BYTES);
             self.keywords.push(json!({
@@ -158,6 +165,7 @@ impl Parts {
                 "sha256": (end == content.len()).then(|| hex::encode(Sha256::digest(&content))),
             }));
         }
+
         Ok(())
     }
 }
@@ -173,6 +181,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         .into_iter()
         .find_map(|(chosen, kind)| chosen.then_some(kind))
         .unwrap_or(TargetKind::Glob);
+
     let mut target = Target { kind, expression: arguments.expression.clone() };
     let mut results = BTreeMap::<MinionId, Value>::new();
     let mut code = 0;
@@ -181,18 +190,21 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
             Ok(tally) => tally,
             Err(interrupted) => return Ok(interrupted),
         };
+
         for (minion, view) in tally.returns() {
             match (results.entry(minion.clone()).or_default(), &view.value) {
                 (Value::Object(copied), Value::Object(more)) => copied.extend(more.clone()),
                 (result, value) => *result = value.clone(),
             }
         }
+
         for missing in tally.missing() {
             results.insert(
                 missing.minion,
                 format!("Minion did not return. [{}]", missing.reason).into(),
             );
         }
+
         code = code.max(tally.exit_code());
         let going_on: Vec<&str> = tally
             .returns()
@@ -203,8 +215,10 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         if going_on.is_empty() {
             break;
         }
+
         target = Target { kind: TargetKind::List, expression: going_on.join(",") };
     }
+
     session.screen.data(&arguments.common.form().value(&json!(results)))?;
     Ok(code)
 }
@@ -221,6 +235,7 @@ async fn send(
         ttl_ms: Some(timeout_s * 1000),
         ..jobs::job(target.kind, &target.expression, "cp.recv_chunked", &[])
     };
+
     let answer = session.client.post("/v1/jobs", &submit).await?;
     let mut tally = Tally::new(submit.function, session.fresh(answer)?);
     let mut follow = Follow::new(tally.jid, Duration::from_secs(timeout_s));
@@ -231,8 +246,10 @@ async fn send(
             Happened::Interrupted(code) => return Ok(Err(code)),
         }
     }
+
     if !tally.is_settled() {
         lookup::catch_up(&mut tally, session).await?;
     }
+
     Ok(Ok(tally))
 }

@@ -198,6 +198,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     } else {
         None
     };
+
     let keys: Vec<KeyView> = {
         let answer = session.client.get("/v1/keys", "").await?;
         session.fresh(answer)?
@@ -217,6 +218,7 @@ fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Resul
     let only = arguments.list.filter(|listing| *listing != Listing::All);
     let sections =
         SECTIONS.iter().filter(|section| only.is_none_or(|only| only == section.listing));
+
     let mut text = String::new();
     let mut document = Map::new();
     let mut found = false;
@@ -224,15 +226,18 @@ fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Resul
         let mine: Vec<&KeyView> =
             keys.iter().filter(|key| key.state == section.state).filter(wanted).collect();
         found |= !mine.is_empty();
+
         // Salt's lists name empty sections, its fingerprints do not.
         if !finger || !mine.is_empty() {
             text += &format!("{}\n", style::paint(section.style, section.heading));
         }
+
         for key in &mine {
             let finger = if finger { format!(":  {}", colons(key)) } else { String::new() };
             text +=
                 &format!("{}\n", style::paint(section.style, &format!("{}{finger}", key.minion)));
         }
+
         let shown: Value = if finger {
             mine.iter()
                 .map(|key| (key.minion.to_string(), Value::from(colons(key))))
@@ -241,19 +246,23 @@ fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Resul
         } else {
             mine.iter().map(|key| Value::from(key.minion.as_str())).collect()
         };
+
         document.insert(section.name.into(), shown);
     }
+
     if glob.is_some() && !found {
         session.screen.error(&no_match(arguments.finger.as_deref().unwrap_or_default(), "keys"))?;
         arguments.common.document(&json!({}), session)?;
         return Ok(EXIT_NO_MATCH);
     }
+
     if !arguments.quiet {
         let form = arguments.common.form();
         let text =
             if form.outputter == Outputter::Nested { text } else { form.value(&document.into()) };
         session.screen.data(&text)?;
     }
+
     Ok(0)
 }
 
@@ -280,6 +289,7 @@ async fn decide(
     };
     let pattern = pattern.as_deref().unwrap_or("*");
     let glob = Glob::new(pattern);
+
     let includes = |state: KeyState| match (verb, state) {
         (Verb::Delete, _) | (_, KeyState::Pending) => true,
         (Verb::Accept, KeyState::Accepted) | (Verb::Reject, KeyState::Rejected) => false,
@@ -288,10 +298,12 @@ async fn decide(
         // A denied key may be a stranger's: it has to be asked for.
         (_, KeyState::Denied) => arguments.include_denied,
     };
+
     let taken: Vec<&KeyView> = keys
         .iter()
         .filter(|key| glob.matches(key.minion.as_str()) && includes(key.state))
         .collect();
+
     if taken.is_empty() {
         let what = if verb == Verb::Delete {
             "accepted, unaccepted or rejected keys"
@@ -302,12 +314,14 @@ async fn decide(
         arguments.common.document(&json!({ verb.done(): [] }), session)?;
         return Ok(if pattern == "*" { 0 } else { EXIT_NO_MATCH });
     }
+
     if !arguments.quiet {
         arguments.common.say(question(verb, &taken).trim_end(), session)?;
     }
     if !arguments.yes {
         session.confirm(&format!("{} keys would be {}.", taken.len(), verb.done()))?;
     }
+
     let mut code = 0;
     let mut decided = Vec::new();
     for key in taken {
@@ -323,6 +337,7 @@ async fn decide(
             code = 1;
             continue;
         }
+
         // One by one by id and fingerprint: what was shown is what is decided, whichever minion
         // enrols meanwhile.
         let select = KeySelection::Key {
@@ -333,6 +348,7 @@ async fn decide(
             select,
             include_decided: verb != Verb::Delete && key.state != KeyState::Pending,
         };
+
         match session.client.post(verb.path(), &body).await.map_err(CliError::from) {
             Ok(answer) => {
                 let changes: KeyChanges = session.fresh(answer)?;
@@ -356,6 +372,7 @@ async fn decide(
             Err(error) => return Err(error),
         }
     }
+
     arguments.common.document(&json!({ verb.done(): decided }), session)?;
     Ok(code)
 }

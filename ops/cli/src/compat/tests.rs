@@ -68,6 +68,7 @@ fn what_salts_operators_type_is_taken() {
     ] {
         parse(line).unwrap_or_else(|error| panic!("{line}: {error}"));
     }
+
     for line in [
         "salt *",
         "salt -G -E x test.ping",
@@ -94,6 +95,7 @@ fn a_flag_of_salts_that_means_nothing_is_named_with_what_to_do() {
         let Some(ContextValue::String(found)) = error.get(ContextKind::InvalidArg) else {
             panic!("{line}: {error}")
         };
+
         let salt_command = of(line.split(' ').next().expect("a word")).expect("a Salt command");
         let refused =
             refused(salt_command, found).unwrap_or_else(|| panic!("{line}: {found} is not known"));
@@ -117,6 +119,7 @@ fn no_flag_is_both_taken_and_refused() {
                     .iter()
                     .map(|c| format!("-{c}")),
             );
+
             taken.extend(
                 argument
                     .get_long_and_visible_aliases()
@@ -125,6 +128,7 @@ fn no_flag_is_both_taken_and_refused() {
                     .map(|c| format!("--{c}")),
             );
         }
+
         for flag in salt_command.refused().iter().flat_map(|refused| refused.flags) {
             assert!(
                 !taken.contains(&(*flag).to_owned()),
@@ -145,6 +149,7 @@ fn the_file_of_differences_names_every_refused_flag() {
         .filter(|(program, _)| program.starts_with('-') || program.contains(" -"))
         .map(|(flags, instead)| (flags.to_owned(), instead.to_owned()))
         .collect();
+
     let mut wanted = Vec::new();
     for (name, refused) in SaltCommand::ALL
         .iter()
@@ -157,6 +162,7 @@ fn the_file_of_differences_names_every_refused_flag() {
                 .map(|one| (format!("{name} {}", one.flags.join(" ")), one.instead.to_owned())),
         );
     }
+
     for row in &wanted {
         assert!(
             listed.contains(row),
@@ -165,6 +171,7 @@ fn the_file_of_differences_names_every_refused_flag() {
             row.1
         );
     }
+
     for row in &listed {
         assert!(
             wanted.contains(row),

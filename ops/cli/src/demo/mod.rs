@@ -113,6 +113,7 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
         () = time_is_up(arguments.once, patience) => anyhow::bail!("the demo did not finish within {patience:?}; is the machine very busy?"),
         _ = &mut end => anyhow::bail!("interrupted; everything it started is stopped"),
     };
+
     let shown = page::sign_in(&cluster).await?;
     if format.is_for_people() {
         told.tell(&mut voice);
@@ -127,11 +128,13 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
         told["page"] = serde_json::to_value(&shown)?;
         println!("{}", serde_json::to_string_pretty(&told)?);
     }
+
     if !arguments.once {
         tour::how_to_go_on(&cluster, &mut voice);
         end.await;
         voice.say("stopping everything");
     }
+
     cluster.fleet.masters.clear();
     cluster.fleet.minions.clear();
     Ok(if told.kept() { 0 } else { 1 })
@@ -179,6 +182,7 @@ async fn show(
         [] => None,
         rtt => Some(regions::distances(&arguments.regions, rtt, masters)?),
     };
+
     let master_extra =
         far.as_ref().map(|(_, profile)| format!("profile: {profile}\n")).unwrap_or_default();
     let plan = Plan {
@@ -196,12 +200,14 @@ async fn show(
         .into(),
         ..Plan::default()
     };
+
     voice.say(&format!(
         "A cluster of {} masters and {} minions, in {}",
         plan.masters,
         plan.minions,
         dir.display()
     ));
+
     let mut cluster = Cluster::bring_up(plan, &mut |what| voice.wait(what)).await?;
     let up = clock.monotonic().saturating_sub(started);
     voice.say(&format!("It is up after {:.1} s.", up.as_secs_f64()));
@@ -209,6 +215,7 @@ async fn show(
         let report = regions::tell(&mut cluster, clock, voice).await?;
         return Ok((Outcome::Regions(report), cluster));
     }
+
     tour::tell(&mut cluster, voice).await?;
     let mut states = states::States::plan(&cluster, voice).await?;
     let report = storm::rage(&mut cluster, &mut states, clock, voice).await?;

@@ -35,6 +35,7 @@ pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<Shown> {
         .with_context(|| file.display().to_string())?
         .trim()
         .to_owned();
+
     let host = format!("{}:{}", master.address, cluster.fleet.ports().api);
     let form = format!("token={token}&to=/ui/");
     let post = format!(
@@ -48,6 +49,7 @@ pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<Shown> {
          {form}",
         form.len()
     );
+
     let entered = ask(cluster, &host, &post)
         .await
         .with_context(|| format!("signing in at https://{host}/ui/"))?;
@@ -81,6 +83,7 @@ async fn ask(cluster: &Cluster, host: &str, request: &str) -> anyhow::Result<Str
         stream.take(PAGE_BYTES_MAX).read_to_end(&mut answer).await?;
         anyhow::Ok(String::from_utf8_lossy(&answer).into_owned())
     };
+
     tokio::time::timeout(PATIENCE, exchange)
         .await
         .with_context(|| format!("no answer within {PATIENCE:?}"))?

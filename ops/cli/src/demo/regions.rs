@@ -42,12 +42,14 @@ pub fn distances(
         round_trips_ms.iter().copied().map(Duration::from_millis).collect();
     let distances = Distances::between(regions, &round_trips)
         .map_err(|error| anyhow::anyhow!("--rtt: {error}"))?;
+
     anyhow::ensure!(
         masters >= regions.len(),
         "{masters} masters cannot be in {} regions: start more with --masters, \
          or name fewer with --regions",
         regions.len()
     );
+
     let longest_us = round_trips_ms.iter().max().copied().unwrap_or(0) * 1_000;
     let profile = Profile::fastest_for(longest_us).with_context(|| {
         let most = Profile::Geo.round_trip_us_max() / 1_000;
@@ -56,6 +58,7 @@ pub fn distances(
             longest_us / 1_000
         )
     })?;
+
     Ok((distances, profile))
 }
 
@@ -98,6 +101,7 @@ impl RegionsReport {
     pub fn tell(&self, voice: &mut Voice) {
         let (from, to) = self.forecast.write_gap_ms.unwrap_or_default();
         voice.say("");
+
         voice.say(&format!(
             "Foretold: no writes for {:.1} to {:.1} s. Measured: {:.1} s. {} leads now. \
              Load {:.1}.",
@@ -107,6 +111,7 @@ impl RegionsReport {
             self.leader_region_after,
             self.load
         ));
+
         voice.say(if self.kept() {
             "The forecast was true."
         } else {
@@ -134,29 +139,34 @@ pub async fn tell(
         "{} leads; the profile is {profile}. As {} measures it:",
         leader, cluster.fleet.masters[0].name
     ));
+
     for member in &status.members {
         let far = member
             .round_trip
             .map_or_else(|| "-".into(), |way| format!("{} ms", way.p50_us / 1_000));
         voice.say(&format!("  {:<10} {:<6} {:<9} {far}", member.name, member.region, member.role));
     }
+
     let all: Vec<usize> = (0..cluster.fleet.masters.len()).collect();
     let write_ms = writes(cluster, &all, clock, voice).await?;
 
     let forecast = foretold(cluster, &leader).await?;
     voice.say("");
     voice.say(&format!("$ saltern cluster forecast --lose region:{leader}"));
+
     let (from, to) = forecast.write_gap_ms.with_context(|| {
         format!(
             "without {leader} there is no majority: name more regions, \
              or fewer masters in that one"
         )
     })?;
+
     voice.say(&format!(
         "  no writes for {:.1} to {:.1} s, then:",
         from as f64 / 1e3,
         to as f64 / 1e3
     ));
+
     for candidate in &forecast.after.candidates {
         let commit = candidate
             .commit_us
@@ -179,9 +189,11 @@ pub async fn tell(
             process.kill();
         }
     }
+
     let before = watch.written();
     watch.has_written(before + 20).await?;
     let write_gap_ms = watch.end().await.as_secs_f64() * 1e3;
+
     let status: Answer<ClusterStatus> =
         cluster.client(left[0]).get("/v1/cluster/status", "consistent=true").await?;
     let leader_region_after = region_of_leader(cluster, &status.value)?;
@@ -210,6 +222,7 @@ async fn measured(cluster: &Cluster) -> anyhow::Result<ClusterStatus> {
                         .map(|leader| (status.value, leader)),
                     Err(_) => None,
                 };
+
             if let Some((status, leader)) = leader
                 && let Ok(forecast) = foretold(cluster, &leader).await
                 && forecast.after.candidates.iter().all(|candidate| candidate.commit_us.is_some())
@@ -223,9 +236,11 @@ async fn measured(cluster: &Cluster) -> anyhow::Result<ClusterStatus> {
             {
                 return status;
             }
+
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
+
     tokio::time::timeout(MEASURED_WITHIN, look)
         .await
         .context("the masters did not measure their distances in time")
@@ -253,11 +268,13 @@ async fn writes(
 ) -> anyhow::Result<BTreeMap<String, f64>> {
     let mut by_region = BTreeMap::new();
     voice.say("");
+
     for number in masters {
         let master = &cluster.fleet.masters[*number];
         if by_region.contains_key(&master.region) {
             continue;
         }
+
         voice.wait(&format!("writing through {}", master.name));
         let mut client = cluster.client(*number);
         write(&mut client).await?;
@@ -267,6 +284,7 @@ async fn writes(
             write(&mut client).await?;
             times.push(clock.monotonic().saturating_sub(began).as_secs_f64() * 1e3);
         }
+
         let middle = percentile(times, 50);
         voice.say(&format!(
             "  a write through {:<10} ({}): {middle:.0} ms",
@@ -274,6 +292,7 @@ async fn writes(
         ));
         by_region.insert(master.region.clone(), middle);
     }
+
     Ok(by_region)
 }
 

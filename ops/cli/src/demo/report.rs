@@ -97,6 +97,7 @@ mod tests {
             minions_moved: 3,
             load: 1.0,
         };
+
         assert!(good.kept());
         assert!(!Report { returned: 127, lost: 1, ..good.clone() }.kept());
         assert!(!Report { duplicates: 1, ..good.clone() }.kept());

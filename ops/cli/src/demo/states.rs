@@ -61,6 +61,7 @@ impl States {
         {
             std::fs::write(dir.join("salt").join(name), text)?;
         }
+
         let terminal = Terminal {
             program: std::path::absolute(&fleet.binaries().cli)?,
             servers: fleet.server_list(),
@@ -93,6 +94,7 @@ impl States {
             let is_exact = read(root, FILE) == WANTED && read(root, "reloads").lines().count() == 1;
             ensure!(is_exact, "the plan was not applied exactly once in {}", root.display());
         }
+
         let edited = self.roots.last().context("there is a minion")?;
         voice.say(&format!("\nOn minion-{}, /{FILE} is edited by hand.", self.roots.len()));
         std::fs::write(edited.join(FILE), WANTED.replace("= 4", "= 64"))?;
@@ -123,6 +125,7 @@ async fn show(command: Child, code: i32, voice: &mut Voice) -> anyhow::Result<St
     let output = command.wait_with_output().await?;
     let data = String::from_utf8_lossy(&output.stdout);
     let notes = String::from_utf8_lossy(&output.stderr);
+
     // The notes before the last one tell of progress, which is over.
     data.lines().chain(notes.lines().last()).for_each(|line| voice.say(line));
     ensure!(

@@ -57,6 +57,7 @@ pub async fn rage(
         cluster.fleet.masters[leader].name.as_str()
     ));
     let watch = FailoverProbe::start(cluster, &survivors, &orphaned, clock);
+
     let mut client = cluster.client_of(&survivors);
     let mut died = None;
     for number in 0..count {
@@ -72,9 +73,11 @@ pub async fn rage(
             died = Some(clock.monotonic());
             process.kill();
         }
+
         burst.submit(&mut client).await?;
         tokio::time::sleep(JOB_PAUSE).await;
     }
+
     let died = died.context("the leader was killed")?;
 
     voice.wait("waiting for every return");
@@ -91,6 +94,7 @@ pub async fn rage(
         burst.settle(&mut client, CATCH_UP).await?;
         tallies.push(burst.tally(&mut client).await?);
     }
+
     Ok(Report {
         masters: cluster.fleet.masters.len(),
         minions,

@@ -25,6 +25,7 @@ pub async fn tell(cluster: &mut Cluster, voice: &mut Voice) -> anyhow::Result<()
 async fn keys(cluster: &mut Cluster, voice: &mut Voice) -> anyhow::Result<()> {
     voice.say("");
     voice.say("The keys were accepted on master-1. Each master says what it holds:");
+
     let minions = cluster.fleet.minions.len();
     for number in 0..cluster.fleet.masters.len() {
         let name = cluster.fleet.masters[number].name.clone();
@@ -79,9 +80,11 @@ async fn mine(cluster: &mut Cluster, voice: &mut Voice) -> anyhow::Result<()> {
     for entry in entries.iter().take(2) {
         voice.say(&format!("{}:\n    {}", entry.minion, entry.value));
     }
+
     if entries.len() > 2 {
         voice.say(&format!("… and {} more", entries.len() - 2));
     }
+
     Ok(())
 }
 
@@ -132,6 +135,7 @@ pub fn how_to_go_on(cluster: &Cluster, voice: &mut Voice) {
     voice.say(&format!("  {cli} cluster status"));
     voice.say(&format!("  {cli} run '*' cmd.run uptime"));
     voice.say(&format!("  {cli} job list"));
+
     let tree = cluster.fleet.masters[0].dir.with_file_name("salt");
     if tree.exists() {
         voice.say(&format!(
@@ -139,5 +143,6 @@ pub fn how_to_go_on(cluster: &Cluster, voice: &mut Voice) {
             tree.display()
         ));
     }
+
     voice.say("Ctrl-C stops everything and removes the directory.");
 }

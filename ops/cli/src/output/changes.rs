@@ -22,10 +22,12 @@ impl Page for Changes {
             text += &format!("{} {}\n", paint(BAD, "no state ran:"), names(minions));
             text.extend(message.lines().map(detail));
         }
+
         if !self.commands.is_empty() {
             text += "commands that the tree ran to find out:\n";
             text.extend(self.commands.keys().flat_map(|command| command.lines()).map(detail));
         }
+
         let mut absent = BTreeMap::<_, Vec<_>>::new();
         self.missing
             .iter()
@@ -34,6 +36,7 @@ impl Page for Changes {
             text +=
                 &format!("{} {} ({})\n", paint(WARN, "no answer:"), names(&minions), clean(reason));
         }
+
         text + &summary(self) + "\n"
     }
 
@@ -52,11 +55,13 @@ impl Page for Changes {
             };
             rows.extend(minions.iter().map(row));
         }
+
         for (message, minions) in &self.errors {
             rows.extend(
                 minions.iter().map(|minion| [minion.as_str(), "no state ran", "", message, ""]),
             );
         }
+
         rows.extend(
             self.missing.iter().map(|one| [one.minion.as_str(), "no answer", "", &one.reason, ""]),
         );
@@ -102,6 +107,7 @@ fn summary(all: &Changes) -> String {
             all.changes.iter().filter(move |change| change.state.status.is_failure() == failed);
         entries.flat_map(|change| &change.minions)
     };
+
     let failed: BTreeSet<_> = minions(true).chain(all.errors.values().flatten()).collect();
     let changed: BTreeSet<_> = minions(false).filter(|minion| !failed.contains(minion)).collect();
     let counts = [
@@ -110,6 +116,7 @@ fn summary(all: &Changes) -> String {
         (failed.len(), "with failures"),
         (all.missing.len(), "without an answer"),
     ];
+
     let counts: Vec<_> = counts
         .iter()
         .filter(|(count, _)| *count > 0)

@@ -106,6 +106,7 @@ impl Highstate {
                 errors.iter().map(|error| format!("\n----------\n    {}", plain(error))).collect();
             return Some(lines(BAD, &format!("{minion}:\n    Data failed to compile:{errors}")));
         }
+
         let entries = value.as_object().filter(|entries| !entries.is_empty())?;
         let mut states =
             entries.iter().map(|(tag, data)| State::read(tag, data)).collect::<Option<Vec<_>>>()?;
@@ -131,12 +132,14 @@ impl Highstate {
         {
             return String::new();
         }
+
         let terse = match self.state_output {
             Mode::Full | Mode::FullId => false,
             Mode::Terse | Mode::TerseId => true,
             Mode::Mixed | Mode::MixedId => state.result != "False",
             Mode::Changes | Mode::ChangesId => clean,
         };
+
         let by_id = matches!(
             self.state_output,
             Mode::FullId | Mode::TerseId | Mode::MixedId | Mode::ChangesId
@@ -183,6 +186,7 @@ impl Highstate {
         let mut out = lines(KEY, &format!("\nSummary for {minion}\n{rule}"));
         out += &lines(TEXT, &(row("Succeeded", (good + pending).to_string()) + &details));
         out += &lines(of_failed, &row("Failed", failed.to_string()));
+
         if self.state_output_pct {
             let share = |count: usize| {
                 format!("{:?}", (count as f64 * 10_000.0 / states.len() as f64).round() / 100.0)
@@ -190,9 +194,11 @@ impl Highstate {
             out += &(lines(TEXT, &row("Success %", share(good + pending)))
                 + &lines(of_failed, &row("Failure %", share(failed))));
         }
+
         if warnings > 0 {
             out += &lines(BAD, &row("Warnings", warnings.to_string()));
         }
+
         let ms: f64 = states.iter().filter_map(|state| state.data["duration"].as_f64()).sum();
         let total = states.len();
         let (time, unit) = if ms > 999.0 { (ms / 1000.0, "s") } else { (ms, "ms") };
@@ -266,12 +272,14 @@ impl<'a> State<'a> {
             (self.data["__engine__"] == "salt")
                 .then(|| field("Engine", "stock Salt, through the bridge")),
         );
+
         if let Some(source) = self.data["__source__"].as_str().filter(|_| with_source) {
             let revision = self.data["__revision__"]
                 .as_str()
                 .map(|revision| format!(" in revision {revision:.12}"));
             rows.push(field("Source", &format!("{source}{}", revision.unwrap_or_default())));
         }
+
         rows.extend([
             field("Result", self.result),
             field("Comment", comment.trim()),

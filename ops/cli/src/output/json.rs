@@ -28,6 +28,7 @@ pub(crate) fn visible(json: &str) -> String {
             out.push(letter);
             continue;
         }
+
         for unit in letter.encode_utf16(&mut [0; 2]) {
             // A String takes every letter.
             let _ = write!(out, "\\u{unit:04x}");

@@ -80,10 +80,12 @@ impl Writer {
                 if indent > 0 {
                     self.line(indent, self.key_style(KEY), "----------", "");
                 }
+
                 let mut entries: Vec<(&String, &Value)> = map.iter().collect();
                 if !self.layout.ordered {
                     entries.sort_by(|a, b| a.0.cmp(b.0));
                 }
+
                 for (name, value) in entries {
                     self.entry(name, value, indent);
                 }
@@ -151,6 +153,7 @@ mod tests {
             &json!({"down": [], "up": ["web-a", "web-b"]}),
             "down:\nup:\n    - web-a\n    - web-b\n",
         );
+
         check(
             &json!({"20261123000528429535": {
                 "Arguments": ["20261123000523274339"], "Function": "saltutil.find_job",

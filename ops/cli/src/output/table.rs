@@ -41,16 +41,19 @@ impl Table {
         for row in &self.rows {
             table.add_row(row.iter().map(|cell| if cell.is_empty() { "-" } else { cell.as_str() }));
         }
+
         // The crate pads each cell on both sides; one leading space would be in the way of `cut`.
         let mut out: String = self.lead.iter().map(|line| format!("{line}\n")).collect();
         for line in table.lines() {
             out.push_str(line.strip_prefix(' ').unwrap_or(&line).trim_end());
             out.push('\n');
         }
+
         for line in &self.footer {
             out.push_str(line);
             out.push('\n');
         }
+
         out
     }
 }
@@ -66,6 +69,7 @@ mod tests {
         table.row(["a-much-longer-name".into(), String::new()]);
         table.row(["x\ny".into(), "\u{1b}[31mred".into()]);
         table.note("3 in all");
+
         let expect = "\
 MINION              STATE
 web-a               accepted

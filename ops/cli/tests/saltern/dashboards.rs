@@ -64,6 +64,7 @@ fn dashboards_and_rules_name_only_what_there_is() {
     let metrics = metrics();
     let records = records();
     assert!(metrics.len() > 50 && records.len() > 5, "{metrics:?} {records:?}");
+
     for path in [
         "grafana/saltern.json",
         "prometheus/alerts.yaml",
@@ -74,6 +75,7 @@ fn dashboards_and_rules_name_only_what_there_is() {
         assert!(named(&text).len() > 5, "{path} speaks of nothing");
         assert_eq!(unknown(&text, &metrics, &records), Vec::<String>::new(), "{path}");
     }
+
     let made_up = "rate(saltern_nothing_total[5m]) + saltern_api_request_duration_seconds_bucket";
     assert_eq!(
         unknown(made_up, &metrics, &records),
@@ -98,6 +100,7 @@ fn the_dashboard_is_whole() {
                 .all(|target| target["expr"].as_str().is_some_and(|text| !text.is_empty())),
             "{title}"
         );
+
         let place = &panel["gridPos"];
         let x = place["x"].as_u64();
         let w = place["w"].as_u64();
@@ -106,6 +109,7 @@ fn the_dashboard_is_whole() {
             "{title} stands outside of the dashboard"
         );
     }
+
     assert!(panels.len() > 10);
 }
 
@@ -118,6 +122,7 @@ fn every_alert_says_what_to_do() {
         .expect("groups")
         .iter()
         .flat_map(|group| group["rules"].as_array());
+
     let tests = read("prometheus/rules_test.yaml");
     let mut count = 0;
     for rule in rules.flatten() {
@@ -128,11 +133,13 @@ fn every_alert_says_what_to_do() {
         for note in ["summary", "description", "runbook"] {
             assert!(rule["annotations"][note].is_string(), "{name} has no {note}");
         }
+
         assert!(
             tests.contains(&format!("alertname: {name}\n")),
             "{name} has no test in rules_test.yaml"
         );
     }
+
     assert!(count > 10, "{count}");
 }
 

@@ -22,6 +22,7 @@ fn start(program: &Path, server: &str, words: &[&str]) -> Child {
         .env("SALTERN_SERVER", server)
         .env("NO_COLOR", "1")
         .stdin(Stdio::null());
+
     command
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -58,6 +59,7 @@ async fn a_job_that_goes_on_is_named() {
     let salt = dir.path().join("salt");
     let saltern = Path::new(env!("CARGO_BIN_EXE_saltern"));
     std::os::unix::fs::symlink(saltern, &salt).expect("a link");
+
     let shown = "web-a:\n    True\n";
     for (program, words, look_up) in [
         (saltern, vec!["run", "-t", "600", "*", "test.ping"], format!("saltern job show {JID}")),
@@ -69,6 +71,7 @@ async fn a_job_that_goes_on_is_named() {
             let read = child.stdout.as_mut().expect("piped").read_exact(&mut out);
             tokio::time::timeout(PATIENCE, read).await.expect("in time").expect("a return");
             assert_eq!(String::from_utf8_lossy(&out), shown);
+
             send(&child, signal);
             let (ended, said) = ended(child).await;
             assert!(
@@ -95,6 +98,7 @@ async fn what_is_watched_ends_well() {
     let run = dir.path().join("salt-run");
     let saltern = Path::new(env!("CARGO_BIN_EXE_saltern"));
     std::os::unix::fs::symlink(saltern, &run).expect("a link");
+
     for (program, words) in [
         (saltern, vec!["event", "watch"]),
         (saltern, vec!["key", "list", "-o", "json", "--watch=1h"]),
@@ -132,6 +136,7 @@ async fn what_was_told_to_outlive_its_terminal_does() {
     send(&child, Signal::HUP);
     let stays = tokio::time::timeout(Duration::from_secs(1), child.wait()).await;
     assert!(stays.is_err(), "it ended: {stays:?}");
+
     send(&child, Signal::TERM);
     assert_eq!(ended(child).await, (Some(0), String::new()));
 }
@@ -181,6 +186,7 @@ async fn a_reader_who_has_gone_is_no_error_to_talk_about() {
             .args(words)
             .env_clear()
             .env("SALTERN_SERVER", format!("unix://{}", master.path.display()));
+
         let child = command
             .stdin(Stdio::null())
             .stdout(writer)

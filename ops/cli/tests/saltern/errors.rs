@@ -12,6 +12,7 @@ async fn files_that_are_there_already_are_not_written_over() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("there");
     std::fs::write(&file, "kept").expect("written");
+
     let path = file.display().to_string();
     let master = Master::start(dir.path(), "m1", |_| answer(json!({})));
     let server = master.server();
@@ -133,15 +134,18 @@ async fn the_doctor_counts_what_is_wrong() {
 #[tokio::test]
 async fn a_watched_read_is_repeated() {
     use tokio::io::{AsyncBufReadExt, BufReader};
+
     let dir = tempfile::tempdir().expect("a directory");
     let master = Master::start(dir.path(), "m1", |_| answer(json!([])));
     let reports = dir.path().join("reports").display().to_string();
+
     // One that shares its session with every repetition, and one that asks by itself.
     for (words, asks) in
         [(vec!["key", "list"], 3), (vec!["drill", "report", "--reports", &reports], 0)]
     {
         let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_saltern"));
         command.args([&master.server(), "-o", "json", "--watch=300ms"]).args(&words).env_clear();
+
         let mut child = command
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -154,6 +158,7 @@ async fn a_watched_read_is_repeated() {
                 tokio::time::timeout(std::time::Duration::from_secs(60), lines.next_line()).await;
             assert_eq!(line.expect("in time").expect("a line").as_deref(), Some("[]"), "{words:?}");
         }
+
         assert!(master.asked().len() >= asks);
         child.kill().await.expect("it runs");
     }

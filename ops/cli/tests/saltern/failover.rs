@@ -54,6 +54,7 @@ async fn no_quorum_anywhere_is_75_and_a_dead_master_makes_it_unknown() {
     let ended = saltern(&[&one.server(), &dying.server(), "key", "accept", "web-a"]).await;
     let name = dying.asked()[0].request.clone().expect("a name");
     ended.is(75, "").says("the outcome is unknown").says(&format!("--request-id {name}"));
+
     // What the message tells to do, does it.
     let well = Master::start(dir.path(), "m3", changed);
     saltern(&[&well.server(), "key", "accept", "web-a", "--request-id", &name]).await;
@@ -70,6 +71,7 @@ async fn an_unknown_outcome_is_asked_for_again_under_the_same_name() {
             _ => changed(request),
         }
     });
+
     saltern(&[&master.server(), "key", "accept", "web-a"])
         .await
         .is(0, "Key for minion web-a accepted.\n");
@@ -92,6 +94,7 @@ async fn a_run_goes_on_when_its_master_dies_and_shows_each_minion_once() {
     let ended = saltern(&[&dying.server(), &well.server(), "run", "-v", "*", "test.ping"]).await;
     ended.is(0, "web-a:\n    True\nweb-b:\n    True\n").says("asking the next master");
     let lines: Vec<String> = well.asked().into_iter().map(|asked| asked.line).collect();
+
     // The second master is asked for what the first one had already shown: at least that revision.
     assert_eq!(lines, [format!("GET /v1/jobs/{JID}/events?revision=7")]);
 }
@@ -105,6 +108,7 @@ async fn a_job_is_not_forgotten_when_every_master_goes() {
     let ended =
         saltern(&[&master.server(), "run", "-t", "4", "*", "test.ping", "-o", "json"]).await;
     assert_eq!(ended.code, 69, "{}", ended.err);
+
     let document: serde_json::Value =
         serde_json::from_str(&ended.out).expect("what is known is printed");
     assert_eq!(document["jid"], JID);
@@ -123,6 +127,7 @@ async fn events_are_shown_once_across_masters() {
     let first = Master::start(dir.path(), "m1", move |_| {
         Reply::Events(vec![event(5, 0, "salt/key"), event(6, 0, "salt/job/1/new")], Then::Break)
     });
+
     let second = Master::start(dir.path(), "m2", move |_| {
         let events = vec![
             event(6, 0, "salt/job/1/new"),
@@ -131,6 +136,7 @@ async fn events_are_shown_once_across_masters() {
         ];
         Reply::Events(events, Then::Silence)
     });
+
     let ended = saltern(&[
         &first.server(),
         &second.server(),

@@ -47,6 +47,7 @@ fn blocks() -> Vec<Block> {
                 {
                     block.output += &format!("{line}\n");
                 }
+
                 if line.starts_with("[rc=") {
                     block.output = without_runners(&block.output);
                     blocks.push(block);
@@ -55,8 +56,10 @@ fn blocks() -> Vec<Block> {
                 }
             }
         }
+
         blocks.extend(open);
     }
+
     blocks
 }
 
@@ -137,6 +140,7 @@ fn state_run(of_file: Value, times: [(&str, f64); 3]) -> Vec<Value> {
         ("test_|-ok_|-ok_|-succeed_with_changes", "Success!", pretended),
         ("test_|-bad_|-bad_|-fail_without_changes", "Failure!", json!({})),
     ];
+
     let run = states.into_iter().zip(times).enumerate().rev().map(
         |(number, ((tag, comment, changes), (second, ms)))| {
             let state = json!({
@@ -146,6 +150,7 @@ fn state_run(of_file: Value, times: [(&str, f64); 3]) -> Vec<Value> {
             (tag, state)
         },
     );
+
     vec![returned("web-a", run.collect(), 2)]
 }
 
@@ -157,6 +162,7 @@ fn batch(held: u32, running: u32) -> Value {
         failhard: false,
         slot_timeout_ms: 60_000,
     };
+
     let view = BatchView {
         policy,
         slots: 1,
@@ -165,6 +171,7 @@ fn batch(held: u32, running: u32) -> Value {
         cooling_down: 0,
         status: JobStatus::default(),
     };
+
     let mut event = serde_json::to_value(view).expect("JSON");
     event["event"] = json!("batch");
     event
@@ -185,6 +192,7 @@ fn record(command: &str, jid: &str, looks: &AtomicUsize) -> Reply {
         (true, _) => vec![waiting("web-a")],
         (false, _) => vec![waiting("web-b")],
     };
+
     answer(json!({
         "jid": jid, "fun": "test.ping", "arguments": [], "target": {"kind": "glob", "expression": "*"}, "user": "root",
         "opened": 1_795_392_398_296_430_u64, "state": "open", "targeted": 2, "returned": 1,
@@ -198,6 +206,7 @@ fn script(command: String, output: String) -> impl Fn(&Asked) -> Reply + Send + 
         .iter()
         .find(|(shown, _)| *shown == command)
         .map_or("20261123000501545086", |(_, jid)| jid);
+
     let looks = AtomicUsize::new(0);
     move |asked| match asked.line.split('?').next().unwrap_or_default() {
         "GET /v1/keys" => answer(json!([key("web-a"), key("web-b")])),
@@ -224,6 +233,7 @@ fn script(command: String, output: String) -> impl Fn(&Asked) -> Reply + Send + 
             if command.starts_with("salt -t 5") {
                 return Reply::Events(events, Then::Silence);
             }
+
             events.push(done());
             Reply::Events(events, Then::End)
         }
@@ -289,6 +299,7 @@ fn listed(output: &str) -> Vec<Value> {
             }
         }
     }
+
     jobs.reverse();
     jobs
 }
@@ -305,6 +316,7 @@ async fn transcript(dir: &Path, server: &Path, words: &[String]) -> String {
     if !program.exists() {
         std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_saltern"), &program).expect("a link");
     }
+
     let mut command = tokio::process::Command::new(program);
     command
         .env_clear()
@@ -323,6 +335,7 @@ async fn every_transcript_is_met_or_replaced() {
     let mut replaced = replaced();
     let blocks = blocks();
     assert_eq!(blocks.len(), 26, "the transcripts have changed");
+
     let dir = tempfile::tempdir().expect("a directory");
     for (number, Block { command, output }) in blocks.into_iter().enumerate() {
         let expect = match replaced.remove(&command) {
@@ -336,6 +349,7 @@ async fn every_transcript_is_met_or_replaced() {
             }
             None => output.clone(),
         };
+
         let master =
             Master::start(dir.path(), &format!("m{number}"), script(command.clone(), output));
         let mut words = words(&command);
@@ -343,9 +357,11 @@ async fn every_transcript_is_met_or_replaced() {
             // What is silent for ever is silent for a second.
             words.iter_mut().filter(|word| *word == "5").for_each(|word| *word = "1".into());
         }
+
         let got = transcript(dir.path(), &master.path, &words).await;
         assert_eq!(got, expect, "$ {command}");
     }
+
     assert!(
         DIFFERENCES.contains("ERROR: 1 of 2 minions did not return: web-b (not delivered yet)")
     );
@@ -371,10 +387,12 @@ async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
             answer(json!({"changed": [key]}))
         }
     });
+
     let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
     let meant = "The following keys are going to be accepted:\nUnaccepted Keys:\nweb-a\n";
     let got = transcript(dir.path(), &master.path, &words("salt-key -y -a web*")).await;
     assert_eq!(got, format!("{meant}Key for minion web-a accepted.\n[rc=0]\n"));
+
     let asked =
         master.asked().into_iter().map(|asked| (asked.line, asked.body)).collect::<Vec<_>>();
     let body = json!({"select": {"key": {"minion": "web-a", "fingerprint": "1".repeat(64)}}, "include_decided": false});
@@ -387,16 +405,19 @@ async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
             && got.ends_with("[rc=64]\n"),
         "{got}"
     );
+
     let got = transcript(dir.path(), &master.path, &words("salt-key -y -d absent")).await;
     assert_eq!(
         got,
         "The key glob 'absent' does not match any accepted, unaccepted or rejected keys.\n[rc=2]\n"
     );
+
     let got = transcript(dir.path(), &master.path, &words("salt-key -l pre --out=json")).await;
     assert_eq!(
         got,
         "{\n    \"minions_pre\": [\n        \"web-a\",\n        \"db\"\n    ]\n}\n[rc=0]\n"
     );
+
     let got = transcript(dir.path(), &master.path, &words("salt-key -f db")).await;
     assert_eq!(got, format!("Unaccepted Keys:\ndb:  {}\n[rc=0]\n", ["22"; 32].join(":")));
     assert_eq!(master.asked().iter().filter(|asked| asked.line.starts_with("POST")).count(), 1);
@@ -430,6 +451,7 @@ async fn what_salts_programs_refuse_is_named_with_what_to_do() {
         let got = transcript(dir.path(), &master.path, &words).await;
         assert!(got.ends_with(&format!("[rc={code}]\n")) && got.contains(part), "{line}:\n{got}");
     }
+
     let absent = dir.path().join("absent");
     let got =
         transcript(dir.path(), &absent, &["salt".into(), "*".into(), "test.ping".into()]).await;

@@ -19,6 +19,7 @@ fn a_run_is_printed_as_salt_printed_it() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../jepsen/salt/cases/output");
     let cases: Vec<_> = std::fs::read_dir(dir).expect("cases").flatten().collect();
     assert!(cases.len() >= 7);
+
     for file in cases {
         let case = std::fs::read_to_string(file.path()).expect("a case");
         let section = |name: &str| {
@@ -33,6 +34,7 @@ fn a_run_is_printed_as_salt_printed_it() {
                     format!("--{}={}", name.replace('_', "-"), value.to_string().trim_matches('"'))
                 }
             });
+
         let states = answer["states"].as_array().expect("states").iter().enumerate().rev().map(
             |(number, state)| {
                 let [function, id, name] =
@@ -43,6 +45,7 @@ fn a_run_is_printed_as_salt_printed_it() {
                 (function.replace('.', &format!("_|-{id}_|-{name}_|-")), state)
             },
         );
+
         let printed = Flags::parse_from(["salt".into()].into_iter().chain(flags)).states.entry(
             "local",
             &states.collect(),
@@ -71,6 +74,7 @@ fn salt_call_applies_a_local_tree() {
     ] {
         std::fs::write(dir.path().join(name), text).expect("written");
     }
+
     for (line, code, expect) in [
         ("state.apply a", 1, "local:\n----------\n          ID: me\n"),
         (

@@ -24,6 +24,7 @@ async fn a_key_list_is_salts_to_the_letter() {
 
     let colored = saltern(&[&server, "key", "list", "--color", "always"]).await;
     assert!(colored.out.contains("\u{1b}[32mAccepted Keys:\u{1b}[0m\n"), "{:?}", colored.out);
+
     // An explicit wish wins over NO_COLOR; without one, NO_COLOR wins over everything.
     let plain =
         saltern_with(&[("NO_COLOR", "1"), ("CLICOLOR_FORCE", "1")], &[&server, "key", "list"])
@@ -34,6 +35,7 @@ async fn a_key_list_is_salts_to_the_letter() {
     let read: Value = serde_json::from_str(&json.out).expect("one document");
     assert_eq!(read[2]["minion"], "new");
     assert!(json.out.starts_with("[\n    {\n        \"minion\""), "{}", json.out);
+
     let lines = saltern(&[&server, "key", "list", "--out=ndjson"]).await;
     let minions: Vec<Value> =
         lines.out.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
@@ -41,6 +43,7 @@ async fn a_key_list_is_salts_to_the_letter() {
         minions.iter().map(|key| &key["minion"]).collect::<Vec<_>>(),
         ["web-a", "web-b", "new"]
     );
+
     let yaml = saltern(&[&server, "key", "list", "-o", "yaml"]).await;
     assert!(yaml.out.starts_with("- minion: web-a\n"), "{}", yaml.out);
     let table = saltern(&[&server, "key", "list", "-o", "table"]).await;
@@ -76,6 +79,7 @@ async fn decisions_say_what_they_changed() {
         .await
         .is(0, "Key for minion web-a rejected.\n");
     saltern(&[&server, "key", "accept", "--all"]).await.is(0, "Key for minion web-a accepted.\n");
+
     // Copied machines share a key: the id says which of them.
     let copied = ["key", "accept", "web-a", "--fingerprint", "ABABABAB"];
     saltern(&[&[server.as_str()], &copied[..]].concat())
@@ -119,6 +123,7 @@ async fn every_key_is_not_thrown_away_without_a_word() {
             .says("stdin is not a terminal")
             .says("--yes");
     }
+
     assert!(master.asked().is_empty(), "a master was asked: {:?}", master.asked());
     saltern(&[&server, "key", "delete", "--all", "--yes"])
         .await
@@ -138,6 +143,7 @@ async fn refusals_have_their_exit_codes_and_stale_answers_say_so() {
             .is(exit, "")
             .says("ERROR: the reason and the remedy");
     }
+
     let denied = Master::start(dir.path(), "denier", |_| refuse("denied", "uid 1000 may not ask"));
     saltern(&[&denied.server(), "key", "list"])
         .await
@@ -170,6 +176,7 @@ async fn settings_and_the_mine_go_through_as_they_are() {
         ])),
         _ => answer(json!({"job_ttl_ms": 120_000})),
     });
+
     let server = master.server();
     saltern(&[&server, "config", "set", "job_ttl_ms", "120000"])
         .await

@@ -71,6 +71,7 @@ impl Master {
         let listener = tokio::net::UnixListener::bind(&path).expect("the socket is free");
         let play = Play::new(script);
         let asked = play.asked.clone();
+
         let task = tokio::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.expect("accepts");
@@ -132,6 +133,7 @@ impl Play {
         };
         let asked = Asked { line, request: named, bearer, body };
         self.asked.lock().push(asked.clone());
+
         match (self.script)(&asked) {
             Reply::Json(status, value) => {
                 let body = Full::new(Bytes::from(value.to_string()))
@@ -149,6 +151,7 @@ impl Play {
                     Then::Silence => futures::stream::pending().boxed(),
                     Then::End => futures::stream::empty().boxed(),
                 };
+
                 // A pause lets the events reach the client before the connection breaks.
                 let pause =
                     futures::stream::once(tokio::time::sleep(std::time::Duration::from_millis(50)));

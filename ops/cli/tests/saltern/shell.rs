@@ -63,6 +63,7 @@ async fn usage_errors_end_with_64_and_help_with_0() {
     let help = saltern(&["run", "--help"]).await;
     assert_eq!((help.code, help.err.as_str()), (0, ""));
     assert!(help.out.contains("saltern run '*' test.ping"), "{}", help.out);
+
     let version = saltern(&["--version"]).await;
     version.is(0, &format!("saltern {}\n", env!("CARGO_PKG_VERSION")));
     let script = saltern(&["completion", "bash"]).await;

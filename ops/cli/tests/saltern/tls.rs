@@ -41,6 +41,7 @@ async fn https(ca: &Ca, name: &str) -> Https {
         .expect("a name")
         .signed_by(&key, &ca.0)
         .expect("signed");
+
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let private = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
     let config = rustls::ServerConfig::builder_with_provider(provider)
@@ -51,6 +52,7 @@ async fn https(ca: &Ca, name: &str) -> Https {
         .expect("a certificate");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("--server=https://{}", listener.local_addr().expect("an address"));
+
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
     let play = Play::new(|_| answer(json!([])));
     let serving = play.clone();
@@ -62,6 +64,7 @@ async fn https(ca: &Ca, name: &str) -> Https {
             }
         }
     });
+
     Https { url, play, _task: AbortOnDropHandle::new(task) }
 }
 

@@ -87,6 +87,7 @@ async fn words_about_the_job_stay_out_of_the_data() {
     let ended = run(both(), &["-v", "*", "test.ping"]).await;
     ended.is(0, "web-b:\n    True\nweb-a:\n    True\n");
     assert_eq!(ended.err, format!("Executing job with jid {JID}\n{rule}\n\n"));
+
     run(both(), &["--show-jid", "*", "test.ping", "-o", "ndjson"])
         .await
         .says(&format!("jid: {JID}\n"));
@@ -94,6 +95,7 @@ async fn words_about_the_job_stay_out_of_the_data() {
         .await
         .is(0, &format!("Executed command with job ID: {JID}\n"));
     let summary = run(both(), &["--summary", "*", "test.ping"]).await;
+
     let expect = format!(
         "web-b:\n    True\n\
          web-a:\n    True\n\n\n\
@@ -106,6 +108,7 @@ async fn words_about_the_job_stay_out_of_the_data() {
          # of minions with errors: 0\n\
          {rule}\n"
     );
+
     summary.is(0, &expect);
 }
 
@@ -119,9 +122,11 @@ async fn json_is_one_document_and_ndjson_one_line_a_minion() {
     });
     assert_eq!(serde_json::from_str::<Value>(&ended.out).expect("one document"), expect);
     assert_eq!((ended.code, ended.err.as_str()), (0, ""));
+
     let lines = run(both(), &["*", "test.ping", "-o", "ndjson"]).await;
     let first = r#"{"minion":"web-b","return":true,"retcode":0,"success":true,"master":"m1"}"#;
     assert_eq!(lines.out.lines().next(), Some(first));
+
     let table = run(both(), &["*", "test.ping", "-o", "table"]).await;
     table.is(
         0,
@@ -146,12 +151,14 @@ async fn nothing_matched_is_2_and_says_that_nothing_was_sent() {
 async fn who_does_not_return_is_named_with_the_reason() {
     let dir = tempfile::tempdir().expect("a directory");
     let stream = || Reply::Events(vec![returned("web-a", json!(true), 0)], Then::Silence);
+
     let record = || {
         let missing =
             json!([{"minion": "web-b", "state": "waiting", "reason": "disconnected since 00:06"}]);
         let view = json!({"return": true, "retcode": 0, "success": true, "state": "returned", "master": "m1", "duration_ms": 3});
         job(json!({"web-a": view}), missing)
     };
+
     let master = Master::start(dir.path(), "m1", script(&["web-a", "web-b"], stream, record));
     let server = master.server();
     let ended = saltern(&[&server, "run", "-t", "1", "*", "test.ping"]).await;
@@ -173,12 +180,14 @@ async fn who_does_not_return_is_named_with_the_reason() {
 async fn a_return_that_the_stream_did_not_tell_is_found_in_the_record() {
     let dir = tempfile::tempdir().expect("a directory");
     let stream = || Reply::Events(vec![returned("web-a", json!(true), 0), done()], Then::End);
+
     let record = || {
         let view = json!({
             "return": "late", "retcode": 0, "success": true, "state": "returned", "master": "m2", "duration_ms": 9,
         });
         job(json!({"web-b": view}), json!([]))
     };
+
     let master = Master::start(dir.path(), "m1", script(&["web-a", "web-b"], stream, record));
     saltern(&[&master.server(), "run", "*", "test.ping"])
         .await

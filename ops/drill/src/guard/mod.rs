@@ -229,6 +229,7 @@ impl Guard {
         if !matches!(self.phase, Some(Phase::Injection | Phase::Undo | Phase::Recovery)) {
             return;
         }
+
         self.look_at_writes(now_ms);
         self.look_at_errors(now_ms);
         if self.phase == Some(Phase::Injection) && !self.limits.below_quorum {
@@ -250,15 +251,18 @@ impl Guard {
         while self.ends.front().is_some_and(|(at, _)| at.saturating_add(1_000) < now_ms) {
             self.ends.pop_front();
         }
+
         if self.phase != Some(Phase::Recovery) || self.ends.is_empty() {
             return;
         }
+
         let failed = self.ends.iter().filter(|(_, well)| !well).count() as u64;
         let percent = failed * 100 / self.ends.len() as u64;
         if percent <= self.limits.error_percent {
             self.failing_since = None;
             return;
         }
+
         let since = *self.failing_since.get_or_insert(now_ms);
         if now_ms.saturating_sub(since) >= window_ms {
             let seconds = self.limits.error_s;
@@ -282,6 +286,7 @@ impl Guard {
             .collect();
         let all = voters.len();
         let majority = voters.len() / 2 + 1;
+
         // What the drill took away was planned for. What fails beside it is what this looks for.
         let unplanned = missing.iter().any(|name| !gone.contains(name));
         let healthy = all - missing.len();
@@ -289,6 +294,7 @@ impl Guard {
             self.short_since = None;
             return;
         }
+
         let since = *self.short_since.get_or_insert(now_ms);
         if now_ms.saturating_sub(since) >= SHORT_MS {
             self.stop(Reason::Quorum { healthy, voters: all, majority, missing });

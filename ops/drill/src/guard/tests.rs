@@ -12,6 +12,7 @@ fn guard(below_quorum: bool) -> Guard {
         below_quorum,
         disks: ["m3".to_owned()].into(),
     });
+
     guard.handle_note(&Note::Phase { at_ms: 0, phase: Phase::Injection });
     guard
 }
@@ -38,6 +39,7 @@ fn status(at_ms: u64, by: &str, reachable: &[&str]) -> Note {
         };
         ((*name).to_owned(), seen)
     };
+
     let members = ["m1", "m2", "m3"].iter().map(seen).collect();
     Note::Status { at_ms, by: by.into(), leader: None, term: 1, quorum: true, members }
 }
@@ -52,6 +54,7 @@ fn writes_may_stand_still_for_twice_the_objective_and_no_longer() {
     guard.handle_note(&write(1_000, true));
     guard.handle_time(9_000, &gone(&["m1"]));
     assert_eq!(guard.reason(), None, "exactly twice");
+
     guard.handle_time(9_001, &gone(&["m1"]));
     assert_eq!(guard.reason(), Some(&Reason::WriteGap { gap_ms: 8_001, objective_ms: 4_000 }));
     guard.handle_note(&write(9_100, true));
@@ -66,21 +69,25 @@ fn errors_count_in_recovery_when_they_go_on() {
         guard.handle_note(&write(at, at % 200 == 0));
         guard.handle_time(at, &gone(&["m1"]));
     }
+
     assert_eq!(
         guard.reason(),
         None,
         "half of the operations fail while a fault is there: that is the point"
     );
+
     guard.handle_note(&Note::Phase { at_ms: 20_000, phase: Phase::Recovery });
     for at in (20_000..29_900).step_by(100) {
         guard.handle_note(&write(at, at % 200 == 0));
         guard.handle_time(at, &gone(&[]));
         assert_eq!(guard.reason(), None, "at {at}");
     }
+
     for at in (29_900..32_000).step_by(100) {
         guard.handle_note(&write(at, at % 200 == 0));
         guard.handle_time(at, &gone(&[]));
     }
+
     assert!(
         matches!(guard.reason(), Some(Reason::Errors { seconds: 10, most: 5, .. })),
         "{:?}",
@@ -96,6 +103,7 @@ fn a_burst_of_errors_that_ends_breaks_nothing_off() {
     };
     let mut guard = guard(false);
     guard.handle_note(&Note::Phase { at_ms: 0, phase: Phase::Recovery });
+
     for at in (0..60_000).step_by(100) {
         guard.handle_note(&write(at, true));
         // Eight seconds of errors, then four without.
@@ -112,19 +120,23 @@ fn a_voter_that_fails_beside_the_one_that_was_taken_ends_it() {
     guard.handle_note(&status(1_000, "m2", &["m2", "m3"]));
     guard.handle_time(1_000, &gone(&["m1"]));
     assert_eq!(guard.reason(), None, "the one that was taken was planned for");
+
     // A master that is cut off sees only itself: that says nothing of the others.
     guard.handle_note(&status(1_100, "m1", &["m1"]));
     guard.handle_time(1_100, &gone(&["m1"]));
     assert_eq!(guard.reason(), None);
+
     guard.handle_note(&status(1_200, "m2", &["m2"]));
     guard.handle_time(1_200, &gone(&["m1"]));
     assert_eq!(guard.reason(), None, "one late answer is no outage");
+
     guard.handle_note(&status(4_200, "m2", &["m2"]));
     guard.handle_time(4_200, &gone(&["m1"]));
     let Some(Reason::Quorum { healthy: 1, voters: 3, majority: 2, missing }) = guard.reason()
     else {
         panic!("{:?}", guard.reason())
     };
+
     assert_eq!(missing, &["m1", "m3"]);
     let mut wanted = self::guard(true);
     wanted.handle_note(&write(900, true));
@@ -132,6 +144,7 @@ fn a_voter_that_fails_beside_the_one_that_was_taken_ends_it() {
         wanted.handle_note(&status(at, "m2", &["m2"]));
         wanted.handle_time(at, &gone(&["m1"]));
     }
+
     assert_eq!(wanted.reason(), None, "the loss of the quorum is the scenario");
 }
 
@@ -143,22 +156,26 @@ fn states_that_differ_and_masters_that_doubt_themselves_end_it() {
         entry,
         hash: hash.into(),
     };
+
     let mut guard = guard(true);
     guard.handle_note(&hash("m1", 7, "aa"));
     guard.handle_note(&hash("m2", 8, "bb"));
     guard.handle_note(&hash("m2", 7, "aa"));
     assert_eq!(guard.reason(), None);
+
     guard.handle_note(&hash("m3", 7, "ac"));
     assert_eq!(
         guard.reason(),
         Some(&Reason::Hashes { one: "m1".into(), other: "m3".into(), entry: 7 })
     );
+
     let mut guard = self::guard(true);
     let Note::Status { mut members, .. } = status(1, "m1", &["m1"]) else { panic!() };
     members.insert(
         "m9".into(),
         MemberSeen { reachable: false, votes: true, lag: None, quarantined: true },
     );
+
     guard.handle_note(&Note::Status {
         at_ms: 1,
         by: "m1".into(),
@@ -167,6 +184,7 @@ fn states_that_differ_and_masters_that_doubt_themselves_end_it() {
         quorum: true,
         members,
     });
+
     assert_eq!(guard.reason(), Some(&Reason::Quarantine("m9".into())));
 }
 
@@ -177,6 +195,7 @@ fn a_disk_ends_it_unless_the_scenario_took_it() {
     guard.handle_note(&room("m3", 7));
     guard.handle_note(&room("m1", 100));
     assert_eq!(guard.reason(), None);
+
     guard.handle_note(&room("m1", 99));
     assert_eq!(
         guard.reason(),
@@ -192,6 +211,7 @@ fn every_reason_says_what_and_how_much() {
         majority: 2,
         missing: vec!["m1".into(), "m3".into()],
     };
+
     let hashes = Reason::Hashes { one: "m1".into(), other: "m3".into(), entry: 7 };
     for (reason, words) in [
         (

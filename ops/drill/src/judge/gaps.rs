@@ -19,6 +19,7 @@ pub(super) fn write_gaps(notes: &[Note], strike: u64, end: u64) -> (u64, BTreeMa
             }
         }
     }
+
     let longest = |mut times: Vec<u64>| {
         times.retain(|time| *time <= end);
         times.sort_unstable();
@@ -32,6 +33,7 @@ pub(super) fn write_gaps(notes: &[Note], strike: u64, end: u64) -> (u64, BTreeMa
             .collect();
         longest_gap(&moments).unwrap_or(0)
     };
+
     (longest(all), each.into_iter().map(|(master, times)| (master, longest(times))).collect())
 }
 
@@ -55,6 +57,7 @@ pub(super) fn minion_gaps(
     let is_revoked = |wanted: &str| {
         notes.iter().any(|note| matches!(note, Note::Revoked { minion, .. } if minion == wanted))
     };
+
     let whereabouts = |upto: u64| {
         let mut with: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for (_, minion, master, attached) in moves.iter().filter(|(at, ..)| *at <= upto) {
@@ -67,6 +70,7 @@ pub(super) fn minion_gaps(
         }
         with
     };
+
     let before = whereabouts(strike);
     let after = whereabouts(end);
     let orphans = before.iter().filter(|(minion, masters)| {
@@ -78,6 +82,7 @@ pub(super) fn minion_gaps(
         let Note::Fault { to_ms, .. } = note else { return None };
         *to_ms
     });
+
     let over = over.max().unwrap_or(strike);
     let mut gaps = Vec::new();
     let mut missing = Vec::new();
@@ -93,6 +98,7 @@ pub(super) fn minion_gaps(
             None => missing.push((*minion).to_owned()),
         }
     }
+
     gaps.sort_unstable();
     let last = if missing.is_empty() { gaps.last().copied() } else { None };
     (gaps, missing, last)
@@ -125,6 +131,7 @@ pub(super) fn recovery(notes: &[Note], strike: u64) -> Recovery {
         let Note::Write { began_ms, ended_ms, end, .. } = note else { return None };
         (end.is_done() && *began_ms >= strike && *ended_ms >= *elected).then_some(*ended_ms)
     });
+
     Recovery {
         detect_ms: detected.map(|(at, ..)| at - strike),
         elect_ms: Some(elected - strike),

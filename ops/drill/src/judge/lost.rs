@@ -45,6 +45,7 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
         })
         .collect();
     acked.sort_unstable_by_key(|write| write.ended);
+
     let mut owners: BTreeMap<u64, u64> = BTreeMap::new();
     for write in &acked {
         if let Some(other) = owners.insert(write.entry, write.value) {
@@ -54,9 +55,11 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
             ));
         }
     }
+
     // Entries rise in real time: a write that began after another was acknowledged has a later one.
     let mut by_begin = acked.clone();
     by_begin.sort_unstable_by_key(|write| write.began);
+
     let mut place: usize = 0;
     let mut newest: Option<Acked> = None;
     for write in &by_begin {
@@ -64,6 +67,7 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
             newest = Some(newest.filter(|newest| newest.entry >= before.entry).unwrap_or(*before));
             place += 1;
         }
+
         if let Some(newest) = newest.filter(|newest| newest.entry > write.entry) {
             lost.add(format!(
                 "the write {} was acknowledged at entry {}, and the later write {} at entry {}: \
@@ -72,6 +76,7 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
             ));
         }
     }
+
     stale_reads(notes, &acked, lost);
 }
 
@@ -81,6 +86,7 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
 fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
     let ended_of: BTreeMap<u64, u64> =
         acked.iter().map(|write| (write.value, write.ended)).collect();
+
     let unknown: BTreeSet<u64> = notes
         .iter()
         .filter_map(|note| {
@@ -88,6 +94,7 @@ fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
             (!end.is_done()).then_some(*value)
         })
         .collect();
+
     let mut reads: Vec<(u64, u64, &String)> = notes
         .iter()
         .filter_map(|note| {
@@ -96,6 +103,7 @@ fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
         })
         .collect();
     reads.sort_unstable();
+
     let mut place: usize = 0;
     let mut newest: Option<Acked> = None;
     for (began, value, master) in reads {
@@ -103,11 +111,13 @@ fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
             newest = Some(newest.filter(|newest| newest.began >= before.began).unwrap_or(*before));
             place += 1;
         }
+
         let Some(newest) = newest else { continue };
         let is_fresh = match ended_of.get(&value) {
             Some(ended) => *ended >= newest.began,
             None => unknown.contains(&value),
         };
+
         if !is_fresh {
             lost.add(format!(
                 "{master} answered a confirmed read with {value} after the write {} was \
@@ -135,6 +145,7 @@ pub(super) fn lost_jobs(
                 unknown.push(format!("the notes of {minion} could not be read: {cause}"));
                 continue;
             }
+
             has_notes.insert(minion);
             for (jid, times) in jobs {
                 ran.insert((minion, jid), *times);
@@ -144,6 +155,7 @@ pub(super) fn lost_jobs(
             }
         }
     }
+
     type Told<'a> = (&'a str, bool, &'a [String], &'a [(String, String)]);
     let mut truths: BTreeMap<&str, Vec<Told<'_>>> = BTreeMap::new();
     for note in notes {
@@ -151,25 +163,30 @@ pub(super) fn lost_jobs(
             truths.entry(jid).or_default().push((master, *known, returned, missing));
         }
     }
+
     for note in notes {
         let Note::Job { kind, jid: Some(jid), targeted, .. } = note else { continue };
         if *kind == JobKind::Revoked {
             continue;
         }
+
         counts.jobs += 1;
         counts.returns_due += targeted.len() as u64;
         let Some(told) = truths.get(jid.as_str()) else {
             unknown.push(format!("no master could be asked about the job {jid}"));
             continue;
         };
+
         for (master, ..) in told.iter().filter(|(_, known, ..)| !known) {
             lost.add(format!("the job {jid} was acknowledged, and {master} does not know it"));
         }
+
         for minion in targeted {
             let returned = told
                 .iter()
                 .filter(|(_, known, ..)| *known)
                 .filter(|(_, _, returned, _)| returned.contains(minion));
+
             let all = told.iter().filter(|(_, known, ..)| *known).count();
             let with = returned.count();
             if all > 0 && with == all {
@@ -184,10 +201,12 @@ pub(super) fn lost_jobs(
                 }
                 continue;
             }
+
             let why = told
                 .iter()
                 .flat_map(|(.., missing)| missing.iter())
                 .find(|(name, _)| name == minion);
+
             let why = why.map_or("no reason is given", |(_, why)| why.as_str());
             if with > 0 {
                 lost.add(format!(
@@ -200,6 +219,7 @@ pub(super) fn lost_jobs(
             }
         }
     }
+
     counts
 }
 
@@ -212,6 +232,7 @@ pub(super) fn count(notes: &[Note], counts: &mut Counts) {
                 End::Unknown(_) => counts.writes_unknown += 1,
             }
         }
+
         if let Note::Read { end, .. } = note {
             counts.reads += u64::from(end.is_done());
         }

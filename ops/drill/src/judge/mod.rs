@@ -160,6 +160,7 @@ pub fn judge(
             (*phase == wanted).then_some(*at_ms)
         })
     };
+
     let strike_ms = begin_of(Phase::Injection);
     let end_ms = begin_of(Phase::Tally);
     let strike = strike_ms.unwrap_or(0);
@@ -177,6 +178,7 @@ pub fn judge(
     if strike_ms.is_some() && counts.writes == 0 {
         unknown.push("no canary write was ever acknowledged".into());
     }
+
     let recovery = Recovery { minions_back_ms, ..recovery(notes, strike) };
     let mut findings = Findings {
         verdict: Verdict::Unknown,
@@ -194,6 +196,7 @@ pub fn judge(
         counts,
         unknown,
     };
+
     findings.objectives = held(objectives, &findings, strike_ms.is_some());
     findings.verdict = verdict(&findings, aborted, strike_ms.is_some() && end_ms.is_some());
     findings
@@ -225,6 +228,7 @@ fn held(objectives: &Objectives, findings: &Findings, was_struck: bool) -> Vec<O
         measured: format!("{measured}{unit}"),
         met: known(measured <= most),
     };
+
     let mut held = vec![most("write gap", objectives.write_gap_ms, findings.write_gap_ms, " ms")];
     if let Some(objective) = objectives.minion_gap_p99_ms {
         let missing = findings.minions_missing.len();
@@ -235,6 +239,7 @@ fn held(objectives: &Objectives, findings: &Findings, was_struck: bool) -> Vec<O
             }
             (missing, _) => (format!("{missing} never came back"), Some(false)),
         };
+
         let objective = format!("at most {objective} ms");
         held.push(ObjectiveResult {
             name: "minion gap p99".into(),
@@ -243,8 +248,10 @@ fn held(objectives: &Objectives, findings: &Findings, was_struck: bool) -> Vec<O
             met: met.and_then(known),
         });
     }
+
     held.push(most("lost", objectives.lost, findings.lost.0, ""));
     held.push(most("duplicated", objectives.duplicated, findings.duplicated.0, ""));
+
     if let Some(objective) = objectives.revoked_ms {
         let measured = findings
             .revoked_ms
@@ -258,6 +265,7 @@ fn held(objectives: &Objectives, findings: &Findings, was_struck: bool) -> Vec<O
             met,
         });
     }
+
     held
 }
 
@@ -298,6 +306,7 @@ fn revoked(notes: &[Note]) -> (Option<u64>, Vec<String>) {
             let Note::Job { kind: JobKind::Revoked, jid, .. } = note else { return None };
             jid.as_ref()
         });
+
         for jid in jobs {
             let answered = notes.iter().any(|note| {
                 matches!(note, Note::Truth { jid: other, returned, .. } if other == jid && returned.contains(minion))
@@ -307,6 +316,7 @@ fn revoked(notes: &[Note]) -> (Option<u64>, Vec<String>) {
             }
         }
     }
+
     (longest, broken)
 }
 
@@ -321,6 +331,7 @@ fn differences(notes: &[Note]) -> Vec<String> {
                 found.push(format!("the states of {other} and {master} differ at entry {entry}"));
             }
         }
+
         if let Note::Restored { differs, .. } = note {
             found
                 .extend(differs.iter().map(|what| format!("the restored cluster differs: {what}")));
@@ -329,6 +340,7 @@ fn differences(notes: &[Note]) -> Vec<String> {
             found.push(format!("the cluster was not well again in time: {words}"));
         }
     }
+
     found.truncate(EXAMPLES_MAX);
     found
 }

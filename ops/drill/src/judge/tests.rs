@@ -83,6 +83,7 @@ fn good() -> Vec<Note> {
         truth("j1", "m2", &["web-1"]),
         ran(&[("j1", 1)]),
     ];
+
     // Entries rise with time; none is acknowledged from 4 990 to 6 500.
     let times = (0..4_950).step_by(100).chain((6_490..OVER).step_by(100));
     notes.extend(
@@ -116,12 +117,14 @@ fn a_drill_that_went_well_passes_with_its_figures() {
         "{findings:#?}"
     );
     assert_eq!(findings.write_gap_ms, 6_500 - 4_910);
+
     let expect = Recovery {
         detect_ms: Some(700),
         elect_ms: Some(1_200),
         first_write_ms: Some(1_500),
         minions_back_ms: Some(2_400),
     };
+
     assert_eq!(findings.recovery, expect);
     assert_eq!(
         findings.minion_gaps_ms,
@@ -138,12 +141,14 @@ fn a_gap_beyond_the_objective_is_a_missed_objective() {
     let missed =
         judge(&Objectives { write_gap_ms: 1_000, ..objectives() }, &good(), &BTreeSet::new(), None);
     assert_eq!((missed.verdict, missed.verdict.exit_code()), (Verdict::Missed, 1));
+
     let slow = Objectives { minion_gap_p99_ms: Some(2_000), ..objectives() };
     let missed = judge(&slow, &good(), &BTreeSet::from(["m1".to_owned()]), None);
     assert_eq!(
         missed.objectives.iter().map(|held| held.met).collect::<Vec<_>>(),
         [Some(true), Some(false), Some(true), Some(true)]
     );
+
     // Writes that never come back are a gap until the end.
     let mut silent = good();
     silent.retain(|note| !matches!(note, Note::Write { began_ms, .. } if *began_ms > STRIKE));
@@ -182,6 +187,7 @@ fn a_confirmed_read_that_is_old_shows_a_lost_write() {
     let mut notes = good();
     notes.push(read(8_000, 1_400));
     assert_eq!(judged(&notes).verdict, Verdict::Pass, "one that is newer is none");
+
     notes.push(Note::Write {
         master: "m3".into(),
         began_ms: 5_100,
@@ -190,6 +196,7 @@ fn a_confirmed_read_that_is_old_shows_a_lost_write() {
         end: End::Unknown("silent".into()),
         entry: None,
     });
+
     notes.push(read(8_500, 7_777));
     assert_eq!(judged(&notes).verdict, Verdict::Pass, "nor is one whose writer was told nothing");
 }
@@ -216,6 +223,7 @@ fn a_job_that_a_minion_ran_and_the_truth_does_not_have_is_lost() {
         truth("j2", "m2", &[]),
         ran(&[("j1", 1), ("j2", 1)]),
     ];
+
     lost(good(), more, "web-1 ran the job j2, and its return is not there: nothing was heard");
     let more = vec![
         job("j2", "web-1"),
@@ -223,6 +231,7 @@ fn a_job_that_a_minion_ran_and_the_truth_does_not_have_is_lost() {
         truth("j2", "m2", &[]),
         ran(&[("j2", 1)]),
     ];
+
     lost(good(), more, "at some masters only");
     let unknown = Note::Truth {
         jid: "j2".into(),
@@ -231,6 +240,7 @@ fn a_job_that_a_minion_ran_and_the_truth_does_not_have_is_lost() {
         returned: vec![],
         missing: vec![],
     };
+
     lost(
         good(),
         vec![job("j2", "web-1"), truth("j2", "m1", &["web-1"]), unknown, ran(&[("j2", 1)])],
@@ -262,6 +272,7 @@ fn what_could_not_be_found_out_is_unknown_and_no_pass() {
     let findings = judged(&notes);
     assert_eq!((findings.verdict, findings.verdict.exit_code()), (Verdict::Unknown, 1));
     assert!(findings.unknown[0].contains("j2"), "{:?}", findings.unknown);
+
     let mut notes = good();
     notes.push(Note::Ran {
         minion: "web-2".into(),
@@ -269,6 +280,7 @@ fn what_could_not_be_found_out_is_unknown_and_no_pass() {
         failed: Some("silent".into()),
     });
     assert_eq!(judged(&notes).verdict, Verdict::Unknown);
+
     let mut cut = good();
     cut.retain(|note| !matches!(note, Note::Phase { phase: Phase::Tally, .. }));
     assert_eq!(judged(&cut).verdict, Verdict::Unknown, "one that did not come to its end");
@@ -279,6 +291,7 @@ fn a_drill_that_was_broken_off_is_aborted_unless_it_lost_something() {
     let reason = Reason::Operator;
     let aborted = judge(&objectives(), &good(), &BTreeSet::new(), Some(&reason));
     assert_eq!((aborted.verdict, aborted.verdict.exit_code()), (Verdict::Aborted, 2));
+
     let mut notes = good();
     notes.push(ran(&[("j1", 2)]));
     assert_eq!(
@@ -295,12 +308,14 @@ fn a_revoked_key_is_served_as_long_as_a_probe_saw_it() {
     let judged = |more: Vec<Note>| judge(&wanted, &[good(), more].concat(), &BTreeSet::new(), None);
     let fine = judged(vec![revoked.clone(), served(9_000), served(12_500), served(21_000)]);
     assert_eq!((fine.verdict, fine.revoked_ms), (Verdict::Pass, Some(2_500)), "{fine:#?}");
+
     let late = judged(vec![revoked.clone(), served(12_500), served(16_000)]);
     assert_eq!((late.verdict, late.revoked_ms), (Verdict::Missed, Some(6_000)));
     let mut obeyed = job("j9", "web-1");
     if let Note::Job { kind, .. } = &mut obeyed {
         *kind = JobKind::Revoked;
     }
+
     let obeyed = judged(vec![revoked, obeyed, truth("j9", "m2", &["web-1"])]);
     assert_eq!(obeyed.verdict, Verdict::Missed);
     assert!(obeyed.violations[0].contains("j9"), "{:?}", obeyed.violations);
@@ -326,6 +341,7 @@ fn a_minion_that_never_came_back_is_named() {
 fn a_minion_that_stays_with_a_struck_master_has_none_until_the_fault_is_over() {
     let mut notes = good();
     notes.retain(|note| !matches!(note, Note::Moved { at_ms, .. } if *at_ms > STRIKE));
+
     notes.push(Note::Fault {
         from_ms: STRIKE,
         to_ms: Some(STRIKE + 9_000),
@@ -333,6 +349,7 @@ fn a_minion_that_stays_with_a_struck_master_has_none_until_the_fault_is_over() {
         masters: vec!["m1".into()],
         words: String::new(),
     });
+
     let findings = judged(&notes);
     assert_eq!(
         (findings.verdict, findings.minion_gaps_ms.map(|spread| spread.max)),
@@ -348,9 +365,11 @@ fn states_that_differ_and_a_cluster_that_is_not_well_again_are_no_pass() {
         entry: 7,
         hash: hash.into(),
     };
+
     let mut notes = good();
     notes.extend([hash("m1", "aa"), hash("m2", "ab")]);
     assert_eq!(judged(&notes).verdict, Verdict::Missed);
+
     let mut notes = good();
     notes.push(Note::Unwell { at_ms: OVER, words: "m1 does not answer".into() });
     assert_eq!(judged(&notes).verdict, Verdict::Missed);

@@ -73,6 +73,7 @@ impl Scene {
             })
             .collect();
         masters.sort_by(|one, other| one.name.cmp(&other.name));
+
         Self {
             masters,
             leader: status.leader.clone(),
@@ -171,6 +172,7 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
     let mut refused = preconditions(scenario, scene);
     let mut steps = Vec::new();
     let mut cursor_ms = 0;
+
     // What is away when, for the time line.
     let mut away: Vec<(u64, u64, String)> = Vec::new();
     let mut orphaning = BTreeSet::new();
@@ -183,10 +185,13 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
                 continue;
             }
         };
+
         let for_ms = action.for_ms.unwrap_or(0);
+
         // It begins when its time has come and the one before is done.
         let at = action.at_ms.unwrap_or(0).max(cursor_ms);
         cursor_ms = at;
+
         match action.kind {
             ActionKind::Crash | ActionKind::Freeze | ActionKind::Cut => {
                 // What comes back needs a moment to be one of the others again.
@@ -212,6 +217,7 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
             | ActionKind::RotateSecret
             | ActionKind::Restore => {}
         }
+
         let faults = faults(action, &masters, scene);
         let words = words(action, &masters, scene);
         steps.push(Step {
@@ -223,6 +229,7 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
             description: words,
         });
     }
+
     let floor = Floor::of(scenario, scene);
     let gone = worst_moment(&away, &floor);
     let healthy = floor.left(&gone);
@@ -236,6 +243,7 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
             floor.needed
         ));
     }
+
     Plan {
         steps,
         offline: gone,
@@ -259,12 +267,14 @@ fn preconditions(scenario: &Scenario, scene: &Scene) -> Vec<String> {
     if !scene.quorum || scene.leader.is_none() {
         refused.push("there is no quorum to begin with: see `saltern cluster status`".into());
     }
+
     let unreached: Vec<&str> = scene
         .masters
         .iter()
         .filter(|master| !scene.reached.contains(&master.name))
         .map(|master| &*master.name)
         .collect();
+
     if !unreached.is_empty() {
         refused.push(format!(
             "the API of {} does not answer this program: a fault could not be taken back there; \
@@ -272,6 +282,7 @@ fn preconditions(scenario: &Scenario, scene: &Scene) -> Vec<String> {
             unreached.join(", ")
         ));
     }
+
     if scene.masters.len() < wanted.masters_min as usize {
         refused.push(format!(
             "there are {} masters, it needs {}",
@@ -279,12 +290,14 @@ fn preconditions(scenario: &Scenario, scene: &Scene) -> Vec<String> {
             wanted.masters_min
         ));
     }
+
     if scene.connected < u64::from(wanted.minions_min) {
         refused.push(format!(
             "{} minions are connected, it needs {}",
             scene.connected, wanted.minions_min
         ));
     }
+
     if let Some(hours) = wanted.backup_hours_max
         && scene.backup_age_s.is_none_or(|age| age > hours * 3_600)
     {
@@ -293,6 +306,7 @@ fn preconditions(scenario: &Scenario, scene: &Scene) -> Vec<String> {
             .map_or_else(|| "there is none".into(), |age| format!("it is {} h old", age / 3_600));
         refused.push(format!("the newest scheduled backup must be younger than {hours} h: {age}"));
     }
+
     refused
 }
 
@@ -304,6 +318,7 @@ fn resolve(action: &Action, scene: &Scene) -> Result<Vec<String>, String> {
     let Some(text) = &action.target else { return Ok(Vec::new()) };
     let target = Target::parse(text)?;
     let leader = scene.leader.as_deref().ok_or("no master leads")?;
+
     let names = |wanted: &dyn Fn(&MasterSeen) -> bool| -> Vec<String> {
         scene
             .masters
@@ -312,12 +327,14 @@ fn resolve(action: &Action, scene: &Scene) -> Result<Vec<String>, String> {
             .map(|master| master.name.clone())
             .collect()
     };
+
     let spare = scene.voters().count() - scene.majority();
     let followers: Vec<String> = scene
         .voters()
         .filter(|voter| voter.name != leader)
         .map(|voter| voter.name.clone())
         .collect();
+
     let found = match target {
         Target::Leader => vec![leader.to_owned()],
         Target::Follower => followers.into_iter().take(1).collect(),
@@ -343,6 +360,7 @@ fn resolve(action: &Action, scene: &Scene) -> Result<Vec<String>, String> {
             for master in &scene.masters {
                 *regions.entry(&master.region).or_default() += 1;
             }
+
             let own = scene
                 .masters
                 .iter()
@@ -355,16 +373,19 @@ fn resolve(action: &Action, scene: &Scene) -> Result<Vec<String>, String> {
             let Some((region, _)) = smallest else {
                 return Err("all masters are in one region".into());
             };
+
             names(&|master| master.region == region)
         }
         Target::Region(region) => names(&|master| master.region == region),
         Target::Zone(zone) => names(&|master| master.zone == zone),
         Target::Master(name) => names(&|master| master.name == name),
     };
+
     if found.is_empty() {
         let known: Vec<&str> = scene.masters.iter().map(|master| &*master.name).collect();
         return Err(format!("no master is meant by {text:?}; there are {}", known.join(", ")));
     }
+
     Ok(found)
 }
 
@@ -378,6 +399,7 @@ fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fa
             .filter(|name| !of.contains(name))
             .collect()
     };
+
     let for_ms = action.for_ms.unwrap_or(0);
     let each =
         |fault: Fault| masters.iter().map(|name| (name.clone(), fault.clone())).collect::<Vec<_>>();
@@ -408,6 +430,7 @@ fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fa
                         Direction::Out => Direction::In,
                         Direction::In => Direction::Out,
                     };
+
                     let peers: BTreeSet<String> = masters.iter().cloned().collect();
                     let hold = |name: String| {
                         (name, Fault::Cut { peers: peers.clone(), direction, minions: false })
@@ -420,6 +443,7 @@ fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fa
                             minions,
                         }));
                     }
+
                     all
                 }
             }
@@ -438,6 +462,7 @@ fn words(action: &Action, masters: &[String], scene: &Scene) -> String {
         ([one], Some(leader)) if one == leader => format!("the leader {one}"),
         _ => masters.join(", "),
     };
+
     let seconds = action.for_ms.unwrap_or(0) as f64 / 1_000.0;
     let minions = if action.minions == Some(true) { " and from its minions" } else { "" };
     match action.kind {

@@ -12,6 +12,7 @@ fn scene(masters: usize) -> Scene {
         reachable: true,
         minions: [4, 9, 2, 0, 0][(number - 1) % 5],
     };
+
     let masters: Vec<MasterSeen> = (1..=masters).map(master).collect();
     Scene {
         reached: masters.iter().map(|master| master.name.clone()).collect(),
@@ -78,6 +79,7 @@ fn targets_become_names() {
             "{target}"
         );
     }
+
     let absent =
         plan(&scenario("  - { do: crash, target: 'region:mars', for_ms: 1 }\n", ""), &scene);
     assert!(
@@ -105,6 +107,7 @@ fn nothing_goes_below_the_quorum_that_does_not_say_so() {
         !plan(&scenario(two, "spare_voters: 1"), &scene(5)).refused.is_empty(),
         "but not with one to spare"
     );
+
     let later = two.replace("at_ms: 4000", "at_ms: 6000");
     assert!(plan(&scenario(&later, ""), &scene(3)).refused.is_empty(), "one after the other");
     let mut sick = scene(3);
@@ -132,6 +135,7 @@ fn an_action_counts_from_when_it_really_begins() {
         !refused(&format!("{cut}  - {{ do: restart, target: follower, at_ms: 65000 }}\n")),
         "one after the other"
     );
+
     // The wait ends at 20 s, whatever the crash says; the cut begins there and lasts.
     let late = "  - { do: wait, for_ms: 20000 }\n  - { do: crash, target: leader, at_ms: 5000, \
                 for_ms: 10000 }\n\
@@ -145,6 +149,7 @@ fn the_worst_moment_is_the_one_with_the_fewest_voters() {
     for learner in &mut scene.masters[3..] {
         learner.votes = false;
     }
+
     let cut = |name: &str, at: u64| {
         format!("  - {{ do: cut, target: 'master:{name}', at_ms: {at}, for_ms: 1000 }}\n")
     };
@@ -155,6 +160,7 @@ fn the_worst_moment_is_the_one_with_the_fewest_voters() {
         (vec![], (3, 2)),
         "learners do not count towards a majority"
     );
+
     let voters = [cut("m2", 5000), cut("m3", 5000)].concat();
     let refused = plan(&scenario(&format!("{learners}{voters}"), ""), &scene);
     assert_eq!((refused.offline, refused.voters_left), (names(&["m2", "m3"]), (1, 2)));
@@ -167,6 +173,7 @@ fn what_may_go_is_asked_again_when_it_goes() {
     let floor = Floor::of(&crash, &scene(3));
     assert!(floor.bears(&names(&["m1"])) && floor.bears(&names(&["m1", "stranger"])));
     assert!(!floor.bears(&names(&["m1", "m2"])));
+
     let all = scenario("  - { do: crash, target: all, for_ms: 5000 }\n", "below_quorum: true");
     assert!(
         Floor::of(&all, &scene(3)).bears(&names(&["m1", "m2", "m3"])),
@@ -182,6 +189,7 @@ fn what_is_missing_is_said_with_its_remedy_and_all_at_once() {
     scene.reached.remove("m3");
     scene.sacrifice = None;
     scene.backup_age_s = Some(90_000);
+
     let wanted = "masters_min: 5, minions_min: 99, backup_hours_max: 24";
     let plan = plan(&scenario("  - { do: revoke, for_ms: 5000 }\n", wanted), &scene);
     let told = plan.refused.join("\n");
@@ -208,6 +216,7 @@ fn a_cut_is_held_by_the_target_or_by_the_others_and_its_direction_follows() {
     };
     let own = Fault::Cut { peers: names(&["m1", "m3"]), direction: Direction::Out, minions: false };
     assert_eq!(cut(""), vec![("m2".to_owned(), own)]);
+
     let held = Fault::Cut { peers: names(&["m2"]), direction: Direction::In, minions: false };
     let minions = Fault::Cut { peers: names(&[]), direction: Direction::Both, minions: true };
     let expect =

@@ -9,6 +9,7 @@ use std::fmt::Write as _;
 pub fn text(report: &Report) -> String {
     let findings = &report.findings;
     let mut cases = String::new();
+
     let mut failures = 0;
     let mut skipped = 0;
     let mut tests = 0;
@@ -17,6 +18,7 @@ pub fn text(report: &Report) -> String {
         let name = escape_xml(name);
         let words = escape_xml(words);
         let class = escape_xml(&report.scenario.id);
+
         let body = match met {
             Some(true) => String::new(),
             Some(false) => {
@@ -28,12 +30,14 @@ pub fn text(report: &Report) -> String {
                 format!("<skipped message=\"{words}\"/>")
             }
         };
+
         // Writing into a text cannot fail.
         let _ = writeln!(
             cases,
             "    <testcase classname=\"drill.{class}\" name=\"{name}\">{body}</testcase>"
         );
     };
+
     for held in &findings.objectives {
         case(
             &held.name,
@@ -41,12 +45,15 @@ pub fn text(report: &Report) -> String {
             &format!("{} is wanted, {} was measured", held.objective, held.measured),
         );
     }
+
     for broken in &findings.violations {
         case("promises", Some(false), broken);
     }
+
     for unknown in &findings.unknown {
         case("what could be found out", None, unknown);
     }
+
     match (&report.aborted, findings.verdict) {
         (Some(reason), _) => case("came to its end", Some(false), reason),
         (None, Verdict::Unknown) => {
@@ -56,6 +63,7 @@ pub fn text(report: &Report) -> String {
             case("came to its end", Some(true), "")
         }
     }
+
     let seconds = report.took_ms as f64 / 1_000.0;
     let name = escape_xml(&report.scenario.title);
     let started = escape_xml(&report.started);

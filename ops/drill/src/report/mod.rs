@@ -118,6 +118,7 @@ impl Report {
                 (format!("{from} to {to} ms"), off)
             }
         };
+
         let moved = self.findings.minion_gaps_ms.map_or(0, |spread| spread.count)
             + self.findings.minions_missing.len();
         let off = [
@@ -132,6 +133,7 @@ impl Report {
                 },
             ],
         ];
+
         off.into()
     }
 
@@ -156,6 +158,7 @@ impl Report {
             .collect();
         let steps: Vec<&str> =
             self.plan.steps.iter().map(|step| step.description.as_str()).collect();
+
         let found: Vec<&String> = findings
             .lost
             .1
@@ -164,6 +167,7 @@ impl Report {
             .chain(&findings.violations)
             .chain(&findings.unknown)
             .collect();
+
         json!({
             "scenario": self.scenario.id,
             "title": self.scenario.title,
@@ -203,6 +207,7 @@ pub fn write(reports: &Path, report: &Report, notes: &[Note]) -> io::Result<Path
         lines.push_str(&serde_json::to_string(note).map_err(io::Error::other)?);
         lines.push('\n');
     }
+
     for (name, text) in [
         ("report.html", page::page(report, notes)),
         ("report.json", document + "\n"),
@@ -213,6 +218,7 @@ pub fn write(reports: &Path, report: &Report, notes: &[Note]) -> io::Result<Path
         std::fs::write(&part, text)?;
         std::fs::rename(&part, dir.join(name))?;
     }
+
     Ok(dir)
 }
 
@@ -252,9 +258,11 @@ pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
                 .into(),
         );
     }
+
     if let Some(reason) = aborted {
         todo.push(format!("Find out why it was broken off before it is run again: {reason}."));
     }
+
     for held in findings
         .objectives
         .iter()
@@ -265,15 +273,18 @@ pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
             held.name, held.measured, held.objective
         ));
     }
+
     if !findings.minions_missing.is_empty() {
         todo.push(format!(
             "Look at the minions that did not come back: {}.",
             findings.minions_missing.join(", ")
         ));
     }
+
     if !findings.unknown.is_empty() {
         todo.push("Run it again: not everything could be found out.".into());
     }
+
     todo
 }
 

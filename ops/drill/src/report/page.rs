@@ -321,6 +321,7 @@ fn about(report: &Report) -> Markup {
         "saltern drill run {} --confirm {} --seed {}",
         report.scenario.id, report.cluster, report.seed
     );
+
     let details = [
         ("run", report.drill.clone()),
         ("cluster", report.cluster.clone()),

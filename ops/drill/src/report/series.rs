@@ -22,6 +22,7 @@ pub fn of(notes: &[Note]) -> Series {
         | Note::Restored { .. }
         | Note::Unwell { .. } => 0,
     });
+
     let length_ms = ends.max().unwrap_or(0).max(1);
     let writes = notes.iter().filter_map(|note| {
         let Note::Write { began_ms, ended_ms, end, .. } = note else { return None };
@@ -32,10 +33,12 @@ pub fn of(notes: &[Note]) -> Series {
         };
         Some((*ended_ms, ended))
     });
+
     let phases = notes.iter().filter_map(|note| {
         let Note::Phase { at_ms, phase } = note else { return None };
         Some((*at_ms, phase.name()))
     });
+
     let mut series = Series {
         phases: successive(phases, length_ms),
         faults: faults(notes, length_ms),
@@ -43,6 +46,7 @@ pub fn of(notes: &[Note]) -> Series {
         minions: minions(notes),
         ..Series::new(length_ms, writes)
     };
+
     for note in notes {
         if let Note::Status { at_ms, members, quorum: true, .. } = note {
             let step = series.step_at(*at_ms);
@@ -50,6 +54,7 @@ pub fn of(notes: &[Note]) -> Series {
             series.moments[step].lag = series.moments[step].lag.max(lag);
         }
     }
+
     series
 }
 
@@ -65,6 +70,7 @@ fn faults(notes: &[Note], length_ms: u64) -> Vec<Band> {
             matches!(note, Note::Fault { from_ms, to_ms: Some(_), kind, .. } if *from_ms == from && kind == wanted)
         })
     };
+
     let mut bands: Vec<Band> = notes
         .iter()
         .filter_map(|note| {
@@ -73,6 +79,7 @@ fn faults(notes: &[Note], length_ms: u64) -> Vec<Band> {
             if to_ms.is_none() && has_end(*from_ms, kind) {
                 return None;
             }
+
             Some(Band {
                 from_ms: *from_ms,
                 to_ms: to_ms.or(undone).unwrap_or(length_ms),
@@ -98,18 +105,21 @@ fn leaders(notes: &[Note], length_ms: u64) -> Vec<Band> {
         })
         .collect();
     seen.sort_unstable();
+
     let mut bands: Vec<Band> = Vec::new();
     let mut newest: u64 = 0;
     for (at, term, leader) in seen.into_iter() {
         if term < newest {
             continue;
         }
+
         if let Some(last) = bands.last_mut() {
             if newest == term {
                 last.to_ms = at;
                 continue;
             }
         }
+
         newest = term;
         bands.push(Band {
             from_ms: at,
@@ -118,9 +128,11 @@ fn leaders(notes: &[Note], length_ms: u64) -> Vec<Band> {
             title: format!("{leader}, term {term}"),
         });
     }
+
     if let Some(last) = bands.last_mut() {
         last.to_ms = length_ms;
     }
+
     bands
 }
 
@@ -133,6 +145,7 @@ fn minions(notes: &[Note]) -> Vec<(u64, u64)> {
         })
         .collect();
     moves.sort_by_key(|(at, ..)| *at);
+
     let mut with: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let mut counts: Vec<(u64, u64)> = Vec::new();
     for (at, minion, master, attached) in moves {
@@ -142,11 +155,13 @@ fn minions(notes: &[Note]) -> Vec<(u64, u64)> {
         } else {
             masters.remove(master);
         }
+
         let count = with.values().filter(|masters| !masters.is_empty()).count() as u64;
         match counts.last_mut() {
             Some((last, known)) if *last == at => *known = count,
             Some(_) | None => counts.push((at, count)),
         }
     }
+
     counts
 }

@@ -24,6 +24,7 @@ fn notes() -> Vec<Note> {
         Note::Phase { at_ms: 6_000, phase: Phase::Recovery },
         Note::Phase { at_ms: 10_000, phase: Phase::Tally },
     ];
+
     for (place, at) in (0..1_950).step_by(100).chain((2_800..10_000).step_by(100)).enumerate() {
         let master = "m2".to_owned();
         let value = place as u64;
@@ -37,6 +38,7 @@ fn notes() -> Vec<Note> {
             entry,
         });
     }
+
     notes
 }
 
@@ -86,9 +88,11 @@ fn a_page_holds_everything_and_needs_nothing_from_elsewhere() {
     ] {
         assert!(page.contains(words), "{words} is missing");
     }
+
     for never in ["<script", "http://", "https://", "src=", "@import", "url("] {
         assert!(!page.contains(never), "{never} stands in the page");
     }
+
     assert!(page.contains("&lt;script&gt;") && page.contains("crash &lt;the leader&gt;"));
     assert_eq!(page.matches("<svg").count(), page.matches("</svg>").count());
 }
@@ -101,6 +105,7 @@ fn a_drill_that_was_broken_off_says_why_everywhere() {
         page.contains("<strong>aborted</strong>") && page.contains("m3 quarantined itself"),
         "{page}"
     );
+
     let junit = junit::text(&report);
     assert!(junit.contains("failures=\"1\"") && junit.contains("m3 quarantined itself"), "{junit}");
     assert!(report.follow_ups[0].contains("m3 quarantined itself"));
@@ -121,12 +126,15 @@ fn what_is_written_is_read_back_and_compared_with() {
     for name in ["report.html", "report.json", "junit.xml", "notes.ndjson"] {
         assert!(written.join(name).exists(), "{name}");
     }
+
     std::fs::create_dir(dir.path().join("nothing")).expect("made");
     let found = all(dir.path());
     assert_eq!((found.len(), &found[0].1), (1, &report(None)));
+
     let before = previous(dir.path(), "leader-crash", "prod").expect("there is one");
     assert_eq!((before.verdict.as_str(), before.write_gap_ms), ("pass", 900));
     assert_eq!(previous(dir.path(), "leader-crash", "other"), None, "of another cluster");
+
     let mut next = report(None);
     next.previous = Some(before);
     assert!(
@@ -139,6 +147,7 @@ fn what_masters_keep_bears_a_name_that_they_take_and_says_the_same() {
     let report = report(None);
     assert_eq!(report.name(), "20261123-180000-leader-crash-012345");
     assert!(report.name().parse::<saltern_wire::api::drills::ReportName>().is_ok());
+
     let brief = report.brief();
     assert_eq!(brief["verdict"], "pass");
     assert_eq!(brief["scenario"], "leader-crash");
@@ -149,6 +158,7 @@ fn what_masters_keep_bears_a_name_that_they_take_and_says_the_same() {
 #[test]
 fn the_forecast_is_held_against_what_came() {
     use saltern_wire::api::Outlook;
+
     let outlook =
         || Outlook { quorum: true, failure_tolerance: 0, leader: None, candidates: vec![] };
     let mut report = report(None);
@@ -166,6 +176,7 @@ fn the_forecast_is_held_against_what_came() {
         });
         report.forecast_rows().iter().map(|row| row[3].clone()).collect::<Vec<_>>()
     };
+
     assert_eq!(foretold(Some((500, 2_000))), ["within", "off by 2"]);
     assert_eq!(foretold(Some((1_000, 2_000)))[0], "100 ms sooner");
     assert_eq!(foretold(Some((100, 500)))[0], "400 ms later");

@@ -270,6 +270,7 @@ pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
             let cause = error.without_snippet().to_string();
             refuse(line, cause.lines().next().unwrap_or("it does not parse").to_owned())
         })?;
+
     let places: Vec<u64> = serde_saphyr::from_str::<Places>(text)
         .map(|places| places.actions.iter().map(|action| action.defined.line()).collect())
         .unwrap_or_default();
@@ -279,6 +280,7 @@ pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
         found.map_or(1, |line| line as u64 + 1)
     };
     check_head(&scenario).map_err(|(key, cause)| refuse(key_line(key), cause))?;
+
     for (place, action) in scenario.actions.iter().enumerate() {
         let named = |cause: String| {
             refuse(
@@ -288,6 +290,7 @@ pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
         };
         check_action(action).map_err(named)?;
     }
+
     Ok(scenario)
 }
 
@@ -299,12 +302,14 @@ fn check_head(scenario: &Scenario) -> Result<(), (&'static str, String)> {
     {
         return Err(("id", format!("{id:?} is no name: letters, digits and dashes, at most 64")));
     }
+
     if scenario.actions.is_empty() || scenario.actions.len() > ACTIONS_MAX {
         return Err((
             "actions",
             format!("there are {} actions; write 1 to {ACTIONS_MAX}", scenario.actions.len()),
         ));
     }
+
     let probes = &scenario.probes;
     for (key, value, least, most) in [
         ("steady_s", probes.steady_s, 1, 600),
@@ -322,6 +327,7 @@ fn check_head(scenario: &Scenario) -> Result<(), (&'static str, String)> {
             return Err((key, format!("{key} is {value}: it must be {least} to {most}")));
         }
     }
+
     Ok(())
 }
 
@@ -365,11 +371,13 @@ fn check_action(action: &Action) -> Result<(), String> {
     if let Some(target) = &action.target {
         Target::parse(target)?;
     }
+
     let most = if matches!(action.kind, ActionKind::Crash | ActionKind::Freeze) {
         DOWN_MS_MAX
     } else {
         FAULT_MS_MAX
     };
+
     match action.for_ms {
         Some(for_ms) if !(1..=most).contains(&for_ms) => {
             Err(format!("for_ms is {for_ms}: it must be 1 to {most}"))

@@ -14,6 +14,7 @@ fn every_shipped_scenario_parses_bears_its_name_and_states_objectives() {
         );
         assert_eq!((scenario.objectives.lost, scenario.objectives.duplicated), (0, 0), "{name}");
     }
+
     let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     let files = std::fs::read_dir(dir).expect("the directory").flatten();
     let yaml = files

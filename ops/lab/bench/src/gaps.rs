@@ -33,12 +33,14 @@ pub async fn leader_killed(
         let watch = FailoverProbe::start(cluster, &survivors, &Default::default(), clock);
         tokio::time::sleep(Duration::from_millis(300)).await;
         cluster.fleet.masters[leader].process.take().context("the leader runs")?.kill();
+
         // Watched until well after the new leader must have been elected; the gap itself is
         // measured, not this pause.
         tokio::time::sleep(Duration::from_secs(4)).await;
         gaps.push(watch.end().await.longest_gap.as_secs_f64() * 1e3);
         restart(cluster, leader).await?;
     }
+
     Ok(vec![
         Figure::new("gap_kill_ms_p50", percentile(gaps.clone(), 50), "ms"),
         Figure::new("gap_kill_ms_max", percentile(gaps, 100), "ms"),
@@ -60,6 +62,7 @@ pub async fn minion_moved(
         let orphaned = attached_to(cluster, survivors[0], number).await?;
         let watch = FailoverProbe::start(cluster, &survivors, &orphaned, clock);
         let struck = clock.monotonic();
+
         let process = cluster.fleet.masters[number].process.take().context("the master runs")?;
         match fault {
             Fault::Kill => process.kill(),
@@ -68,11 +71,13 @@ pub async fn minion_moved(
                 cluster.fleet.masters[number].process = Some(process);
             }
         }
+
         let seen = watch.until_all_seen(PATIENCE).await;
         for minion in &orphaned {
             let back = seen.moves.get(minion).copied().unwrap_or(struck + PATIENCE);
             gaps.push(back.saturating_sub(struck).as_secs_f64() * 1e3);
         }
+
         match fault {
             Fault::Kill => restart(cluster, number).await?,
             Fault::Freeze => {
@@ -80,10 +85,12 @@ pub async fn minion_moved(
                 cluster.wait_for_voters(cluster.fleet.masters.len()).await?;
             }
         }
+
         for asked in 0..cluster.fleet.masters.len() {
             cluster.wait_for_connected(asked, cluster.fleet.minions.len()).await?;
         }
     }
+
     let name = match fault {
         Fault::Kill => "minion_gap_kill_ms",
         Fault::Freeze => "minion_gap_freeze_ms",
@@ -107,6 +114,7 @@ async fn busiest(cluster: &Cluster) -> anyhow::Result<usize> {
             busiest = (number, count);
         }
     }
+
     anyhow::ensure!(busiest.1 > 0, "no minion is attached anywhere");
     Ok(busiest.0)
 }

@@ -40,6 +40,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let clock = SystemClock::new();
     let before: Vec<_> = masters.iter().map(|master| Threads::of([master.id()])).collect();
     tokio::time::sleep(Duration::from_secs(arguments.seconds)).await;
+
     for ((master, before), number) in masters.iter().zip(before).zip(1..) {
         let put = |name: &str, value, unit| {
             Figure::new(format!("idle_{number}_{name}"), value, unit).print(arguments.output)
@@ -53,5 +54,6 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             put(&format!("wakeups_{thread}"), usage.switches as f64 / seconds, "1/s");
         }
     }
+
     Ok(())
 }

@@ -89,6 +89,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         Some(What::Links(arguments)) => return links::run(arguments).await,
         None => {}
     }
+
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
     let clock = SystemClock::new();
     let put = |figure: Figure| figure.print(arguments.output);
@@ -100,22 +101,27 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     for figure in work::memory(&cluster) {
         put(figure);
     }
+
     for figure in work::ping_by_cli(&cluster, &clock).await? {
         put(figure);
     }
+
     put(work::returns_per_second(&cluster, &clock).await?);
     for figure in gaps::leader_killed(&mut cluster, &clock, arguments.rounds).await? {
         put(figure);
     }
+
     for figure in
         gaps::minion_moved(&mut cluster, &clock, gaps::Fault::Kill, arguments.rounds).await?
     {
         put(figure);
     }
+
     for figure in
         gaps::minion_moved(&mut cluster, &clock, gaps::Fault::Freeze, arguments.rounds).await?
     {
         put(figure);
     }
+
     Ok(())
 }

@@ -74,6 +74,7 @@ pub async fn files(arguments: &Arguments) -> anyhow::Result<()> {
             expect(&testbed.saltern(master, &["files", "show", CHANGED])?, &line, 1)
         })
     })?;
+
     testbed.print(Figure::new("one_file_on_three_masters_s", at_masters, "s"), Some(2.0));
     testbed.print(Figure::new("unchanged_push_s", testbed.median(|_| testbed.push())?, "s"), None);
     let swarm = testbed.swarm().await?;
@@ -105,6 +106,7 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
     three(0)?;
     let ours = testbed.median(three)?;
     testbed.print(Figure::new("three_states_by_cli_ms", ours * 1e3, "ms"), Some(100.0));
+
     let swarm = testbed.swarm().await?;
     let applied = testbed.median(|round| {
         let line = testbed.change("states", round)?;
@@ -112,6 +114,7 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
         let last = testbed.path(&format!("swarm/roots/web-{}/line", arguments.minions));
         expect(&fs::read_to_string(last)?, &line, 1)
     })?;
+
     testbed.print(
         Figure::new("one_line_applied_s", applied, "s").with_minions(arguments.minions),
         Some(10.0),
@@ -119,6 +122,7 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
     swarm.quit().await?;
     testbed
         .print(Figure::new("pillar_of_60_templates_ms", testbed.pillar().await?, "ms"), Some(6.0));
+
     if arguments.peers {
         testbed.print(
             Figure::new("three_states_by_cli_ms", testbed.stock_salt()?, "ms")
@@ -126,6 +130,7 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
             None,
         );
     }
+
     Ok(())
 }
 
@@ -141,6 +146,7 @@ impl<'a> Testbed<'a> {
             master_extra,
             ..Plan::default()
         };
+
         let testbed = Self { cluster: Cluster::bring_up(plan, &mut |_| {}).await?, dir, arguments };
         for at in 0..arguments.files {
             testbed.write(
@@ -148,11 +154,13 @@ impl<'a> Testbed<'a> {
                 &format!("line {at}\n").repeat(40),
             )?;
         }
+
         testbed.write(
             "salt/line.sls",
             &format!("/line: {{file.managed: [source: 'salt://{CHANGED}']}}"),
         )?;
         testbed.write_three("salt")?;
+
         testbed.print(
             Figure::new(
                 format!("first_push_{}_files_s", arguments.files),
@@ -161,6 +169,7 @@ impl<'a> Testbed<'a> {
             ),
             None,
         );
+
         Ok(testbed)
     }
 
@@ -189,6 +198,7 @@ impl<'a> Testbed<'a> {
         )?;
         self.write("pillar/top.sls", &format!("base: {{'*': [{}]}}", names.join(", ")))?;
         self.saltern(0, &["files", "push", "--pillar", &self.path("pillar").to_string_lossy()])?;
+
         let mut client = self.cluster.client(0);
         let clock = SystemClock::new();
         let mut times = Vec::new();
@@ -200,6 +210,7 @@ impl<'a> Testbed<'a> {
             times.push(clock.monotonic().saturating_sub(began).as_secs_f64() * 1e3);
             expect(&view.value.value.to_string(), "minion-1", names.len())?;
         }
+
         Ok(percentile(times, 50))
     }
 

@@ -73,6 +73,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     };
     let ours = unchanged_run(salt_call(dir)?)?;
     put("states_200_unchanged_ms", ours * 1e3, "ms", None);
+
     if arguments.peers {
         let theirs = unchanged_run(stock_salt_call(dir)?)?;
         Figure::new("states_200_unchanged_ms", theirs * 1e3, "ms")
@@ -80,9 +81,11 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             .print(arguments.output);
         put("states_200_times_faster", theirs / ours, "x", Some((Side::AtLeast, 30.0)));
     }
+
     let (seconds, names) = timed(salt_call(dir)?.arg("state.show_states"))?;
     ensure!(names.as_array().map(Vec::len) == Some(SLS), "not all SLS were compiled: {names}");
     put("compile_1000_generated_sls_s", seconds, "s", Some((Side::AtMost, 5.0)));
+
     if let Some(formulas) = &arguments.formulas {
         put(
             "compile_1000_formula_sls_s",
@@ -91,12 +94,14 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             Some((Side::AtMost, 5.0)),
         );
     }
+
     put(
         "minion_after_run_pss_mib",
         memory_after_run(dir, roots).await?,
         "MiB",
         Some((Side::AtMost, 20.0)),
     );
+
     Ok(())
 }
 
@@ -108,6 +113,7 @@ fn lay_out(dir: &Path) -> anyhow::Result<String> {
         .args(["-Wf", "${db:Status-Abbrev}${Package}\n"])
         .output()
         .context("dpkg-query")?;
+
     let listed = String::from_utf8(listed.stdout)?;
     let states = listed
         .lines()
@@ -125,6 +131,7 @@ fn lay_out(dir: &Path) -> anyhow::Result<String> {
                 ),
             ]
         });
+
     fs::create_dir_all(tree.join("parts"))?;
     fs::write(tree.join("unchanged.sls"), states.take(STATES).collect::<String>())?;
     fs::write(tree.join("top.sls"), "base: {'*': [parts.*]}")?;
@@ -155,6 +162,7 @@ fn stock_salt_call(dir: &Path) -> anyhow::Result<Command> {
         .output()
         .context("jepsen/salt/setup")?;
     ensure!(setup.status.success(), "stock Salt could not be installed");
+
     let mut command = Command::new(
         Path::new(String::from_utf8(setup.stdout)?.trim()).with_file_name("salt-call"),
     );
@@ -209,6 +217,7 @@ fn compile_formulas(dir: &Path, formulas: &Path) -> anyhow::Result<f64> {
         names.extend(main.map(|main| main.file_name().to_string_lossy().into_owned()));
         command.arg("--file-root").arg(formula.path());
     }
+
     let (_, low) = timed(command.args(["state.show_low_sls", &names.join(",")]))?;
     let files = low.as_array().into_iter().flatten().flat_map(|state| {
         state["__sls_included_from__"].as_array().into_iter().flatten().chain([&state["__sls__"]])
@@ -227,6 +236,7 @@ async fn memory_after_run(dir: &Path, roots: String) -> anyhow::Result<f64> {
         minion_extra: roots,
         ..Plan::default()
     };
+
     let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
     let job = jobs::for_all("state.apply", &["unchanged".into()]);
     let view = jobs::run(&mut cluster.client(0), &job, Duration::from_secs(120)).await?;

@@ -36,6 +36,7 @@ impl Threads {
             sum.processor_ns += now.processor_ns.saturating_sub(earlier.processor_ns);
             sum.switches += now.switches.saturating_sub(earlier.switches);
         }
+
         by_name.retain(|_, usage| usage.processor_ns > 0);
         by_name
     }

@@ -46,6 +46,7 @@ pub async fn ping_by_cli(cluster: &Cluster, clock: &impl Clock) -> anyhow::Resul
         walls.push((clock.monotonic().saturating_sub(started)).as_secs_f64() * 1e3);
         anyhow::ensure!(status.success(), "saltern run '*' test.ping failed: {status}");
     }
+
     Ok(vec![
         Figure::new(format!("test_ping_cli_{MINIONS}_ms_p50"), percentile(walls.clone(), 50), "ms"),
         Figure::new(format!("test_ping_cli_{MINIONS}_ms_max"), percentile(walls, 100), "ms"),
@@ -69,10 +70,12 @@ pub async fn returns_per_second(
             Ok::<_, saltern_client::ClientError>(jids)
         });
     }
+
     let mut jids = Vec::new();
     while let Some(submitted) = submitters.join_next().await {
         jids.extend(submitted??);
     }
+
     let mut client = cluster.client(0);
     let mut returned = 0;
     for jid in &jids {
@@ -80,6 +83,7 @@ pub async fn returns_per_second(
         anyhow::ensure!(view.missing.is_empty(), "{jid}: {:?}", view.missing);
         returned += view.returns.len();
     }
+
     let took = clock.monotonic().saturating_sub(started).as_secs_f64();
     let rate = (returned as f64 / took)
         .is_finite()

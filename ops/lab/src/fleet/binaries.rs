@@ -39,6 +39,7 @@ impl Binaries {
                 .find(|path| path.is_file() && !path.with_file_name("").ends_with("deps"));
             found.ok_or_else(|| MissingBinary { name, dir: beside.clone() })
         };
+
         Ok(Self {
             cli: find("saltern")?,
             master: find("saltern-master")?,

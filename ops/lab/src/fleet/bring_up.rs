@@ -86,6 +86,7 @@ impl Cluster {
                 status.quorum && status.leader.is_some()
             })
             .await?;
+
         let others = cluster.fleet.masters.len() - 1;
         if others > 0 {
             let token = cluster.join_token(cast::saturating::<u32>(others)).await?;
@@ -98,6 +99,7 @@ impl Cluster {
                 cluster.fleet.start_master(number)?;
             }
         }
+
         narrate("waiting until every master votes");
         cluster.wait_for_voters(others + 1).await?;
         Ok(cluster)
@@ -112,6 +114,7 @@ impl Cluster {
             self.fleet.write_minion(number, &self.ca_fingerprint)?;
             self.fleet.start_minion(number)?;
         }
+
         narrate("waiting for their keys");
         let wanted = count;
         self.wait(0, "every key to be pending", "/v1/keys", move |keys: &Vec<KeyView>| {
@@ -124,6 +127,7 @@ impl Cluster {
         for number in 0..self.fleet.masters.len() {
             self.wait_for_connected(number, count).await?;
         }
+
         self.wait_for_grains(0).await
     }
 
@@ -176,6 +180,7 @@ impl Cluster {
             voting.filter(|member| member.reachable && member.state != MasterState::Joining).count()
                 == count
         };
+
         for number in 0..self.fleet.masters.len() {
             if self.fleet.masters[number].process.is_some() {
                 let what = format!("{count} masters to vote, as master {} sees it", number + 1);
@@ -188,6 +193,7 @@ impl Cluster {
                 seen.await?;
             }
         }
+
         Ok(())
     }
 
@@ -208,6 +214,7 @@ impl Cluster {
                     Some(Some(ended)) => return Err(UpError::Ended(ended)),
                     Some(None) => {}
                 }
+
                 match self
                     .client(number)
                     .get::<ClusterStatus>("/v1/cluster/status", "consistent=true")
@@ -219,9 +226,11 @@ impl Cluster {
                     Ok(answer) => seen = format!("{:?}", answer.value),
                     Err(error) => seen = error.to_string(),
                 }
+
                 tokio::time::sleep(POLL).await;
             }
         };
+
         match tokio::time::timeout(within, look).await {
             Ok(found) => found,
             Err(_) => Err(UpError::Waited {
@@ -280,6 +289,7 @@ impl Cluster {
                 if let Some(ended) = self.fleet.first_dead() {
                     return Err(UpError::Ended(ended));
                 }
+
                 // A client a look: one that has walked backs off, and a master that starts is not
                 // there at first.
                 match self.client(number).get::<T>(path, "").await {
@@ -290,6 +300,7 @@ impl Cluster {
                 tokio::time::sleep(POLL).await;
             }
         };
+
         match tokio::time::timeout(PATIENCE, look).await {
             Ok(found) => found,
             Err(_) => Err(UpError::Waited { what: what.into(), seconds: PATIENCE.as_secs(), seen }),

@@ -84,6 +84,7 @@ impl Burst {
             self.dir.display(),
             self.seconds
         );
+
         let job = jobs::job(TargetKind::Glob, target, "cmd.run", &[Value::String(script)]);
         let submitted = jobs::submit(client, &job).await?;
         self.submitted.push(submitted);
@@ -118,6 +119,7 @@ impl Burst {
             open: 0,
             views: Vec::new(),
         };
+
         for (number, submitted) in self.submitted.iter().enumerate() {
             let view = jobs::look_up(client, submitted.jid).await?;
             tally.targeted += submitted.targeted.len();
@@ -127,6 +129,7 @@ impl Burst {
                 returned.state == saltern_wire::job::Progress::Interrupted
             };
             tally.interrupted += view.returns.values().filter(interrupted).count();
+
             for minion in
                 submitted.targeted.iter().filter(|minion| !view.returns.contains_key(*minion))
             {
@@ -135,8 +138,10 @@ impl Burst {
                     .map_or_else(|| "no reason is given".into(), |missing| missing.reason.clone());
                 tally.lost.push((number, minion.clone(), reason));
             }
+
             tally.views.push(view);
         }
+
         Ok(tally)
     }
 
@@ -165,6 +170,7 @@ mod tests {
     fn starts_are_read_from_the_disk() {
         let dir = tempfile::tempdir().expect("a directory");
         let burst = Burst::new(dir.path(), 0.1).expect("it can be made");
+
         for name in [
             "job-0.minion-1.aaaaaa",
             "job-0.minion-2.bbbbbb",
@@ -174,6 +180,7 @@ mod tests {
         ] {
             std::fs::write(dir.path().join(name), "").expect("a mark");
         }
+
         let starts = burst.starts();
         assert_eq!(starts.get(&(0, "minion-1".into())), Some(&1));
         assert_eq!(starts.get(&(7, "minion-1".into())), Some(&2));

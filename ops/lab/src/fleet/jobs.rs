@@ -53,6 +53,7 @@ pub async fn wait(
             }
         }
     };
+
     let _ = tokio::time::timeout(within, look).await;
     look_up(client, jid).await
 }

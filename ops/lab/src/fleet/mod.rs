@@ -190,12 +190,14 @@ impl Fleet {
     pub fn lay_out(plan: Plan) -> Result<Self, FleetError> {
         let binaries = plan.programs.clone().map_or_else(Binaries::find, Ok)?;
         let network = ports::network_of(std::process::id(), FLEETS.fetch_add(1, Ordering::Relaxed));
+
         // On hosts of their own the usual ports are free.
         let ports = if plan.addresses.is_empty() {
             Ports::pick(network, plan.masters)?
         } else {
             Ports::usual()
         };
+
         let regions =
             if plan.regions.is_empty() { vec![REGION.to_owned()] } else { plan.regions.clone() };
         let masters = (1..=plan.masters).map(|number| {
@@ -210,12 +212,14 @@ impl Fleet {
                 .unwrap_or_else(|| ports::host_of(network, number));
             Master { name, address, dir, region, environment, process: None }
         });
+
         let minions = (1..=plan.minions).map(|number| {
             let id = format!("minion-{number}");
             let dir = plan.dir.join(&id);
             let environment = plan.environment_of(&dir);
             Minion { id, dir, environment, process: None }
         });
+
         let masters = masters.collect();
         let minions = minions.collect();
         let mut fleet = Self { binaries, ports, relay: None, masters, minions, plan };
@@ -246,6 +250,7 @@ impl Fleet {
         } else {
             ""
         };
+
         for master in &self.masters {
             make_dir(&master.dir)?;
             let text = format!(
@@ -278,8 +283,10 @@ impl Fleet {
                 },
                 self.plan.master_extra,
             );
+
             write(&master.config(), &text)?;
         }
+
         Ok(())
     }
 
@@ -334,6 +341,7 @@ impl Fleet {
             arguments.splice(0..0, [format!("--data={bytes}"), program.display().to_string()]);
             program = Path::new("prlimit");
         }
+
         let process =
             Process::start(&master.name, program, &arguments, &master.dir, &master.environment)?;
         master.process = Some(process);
@@ -350,6 +358,7 @@ impl Fleet {
             let master = &self.masters[(number + step) % self.masters.len()];
             let _ = writeln!(text, "  - {}:{}", master.address, self.ports.session);
         }
+
         let data = minion.data();
         let _ = write!(
             text,

@@ -40,6 +40,7 @@ impl Ports {
                 all.iter().all(|port| TcpListener::bind((host, *port)).is_ok())
             })
         };
+
         let found = BASES.into_iter().map(Self::from_base).find(free);
         found.ok_or(FleetError::Ports(host_of(network, 1)))
     }

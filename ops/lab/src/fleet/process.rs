@@ -90,6 +90,7 @@ impl Process {
             let child = command.stdin(Stdio::null()).stdout(out).stderr(err).spawn()?;
             Ok((child, log_from))
         };
+
         let (child, log_from) = start().map_err(|source| ProcessError::Start {
             name: name.into(),
             program: program.into(),
@@ -202,6 +203,7 @@ impl Process {
             log.seek(SeekFrom::Start(self.log_from))?;
             log.read_to_end(&mut bytes)
         });
+
         // A log that cannot be read says nothing.
         if read.is_err() {
             bytes.clear();
@@ -259,6 +261,7 @@ pub fn kill_all_of(dir: &Path) -> usize {
 pub fn run(program: &Path, arguments: &[String], input: &str) -> Result<String, ProcessError> {
     let name =
         program.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+
     let streams = |command: &mut Command| {
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
@@ -268,6 +271,7 @@ pub fn run(program: &Path, arguments: &[String], input: &str) -> Result<String, 
         }
         child.wait_with_output()
     };
+
     let output = streams(Command::new(program).args(arguments)).map_err(|source| {
         ProcessError::Start { name: name.clone(), program: program.into(), source }
     })?;
@@ -275,6 +279,7 @@ pub fn run(program: &Path, arguments: &[String], input: &str) -> Result<String, 
     if output.status.success() {
         return Ok(said);
     }
+
     let complaint = String::from_utf8_lossy(&output.stderr);
     Err(ProcessError::Said { name, cause: format!("{}: {}", output.status, complaint.trim()) })
 }

@@ -97,18 +97,21 @@ impl Swarm {
         let log = File::options().create(true).append(true).open(wanted.dir.join("log"))?;
         let mut command = Command::new(&wanted.program);
         command.args(["--events", "--every", "60", "-c"]).arg(&config);
+
         command.args([
             "--count",
             &wanted.count.to_string(),
             "--per-second",
             &wanted.per_second.to_string(),
         ]);
+
         command.args([
             "--master",
             &wanted.masters.join(","),
             "--ca-fingerprint",
             &wanted.ca_fingerprint,
         ]);
+
         command
             .arg("--data-dir")
             .arg(wanted.dir.join("data"))
@@ -117,10 +120,12 @@ impl Swarm {
         if let Some(workers) = wanted.workers {
             command.args(["--workers", &workers.to_string()]);
         }
+
         command.env(MEMBER_VARIABLE, "swarm").env(DIR_VARIABLE, &wanted.dir);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).kill_on_drop(true);
         let mut child = command.spawn()?;
         let stdin = child.stdin.take();
+
         let stdout = child.stdout.take().ok_or_else(|| std::io::Error::other("it has no pipe"))?;
         let (tell_event, events) = mpsc::unbounded_channel();
         let (tell_answer, answers) = mpsc::unbounded_channel();
@@ -137,6 +142,7 @@ impl Swarm {
                 }
             }
         });
+
         Ok(Self { child, stdin, dir: wanted.dir.clone(), events, answers, reader })
     }
 
@@ -164,6 +170,7 @@ impl Swarm {
             extra: extra.into(),
             per_second: count,
         })?;
+
         swarm
             .wait("every key to be pending", ORDER_PATIENCE, |figures| figures.pending == count)
             .await?;
@@ -184,6 +191,7 @@ impl Swarm {
         let stdin = self.stdin.as_mut().ok_or_else(|| std::io::Error::other("it has no pipe"))?;
         stdin.write_all(format!("{order}\n").as_bytes()).await?;
         stdin.flush().await?;
+
         let refuse = |cause: &str| SwarmError::Order { order: order.into(), cause: cause.into() };
         match tokio::time::timeout(ORDER_PATIENCE, self.answers.recv()).await {
             Ok(Some(Ok(done))) => Ok(done),
@@ -219,6 +227,7 @@ impl Swarm {
                 tokio::time::sleep(LOOK).await;
             }
         };
+
         match tokio::time::timeout(within, looks).await {
             Ok(Ok(())) => Ok(*seen),
             Ok(Err(error)) => Err(error),
@@ -246,6 +255,7 @@ impl Swarm {
             // It may have ended by itself; that is what a signal wants anyway.
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
         }
+
         match tokio::time::timeout(FAREWELL, self.child.wait()).await {
             Ok(status) => status.map(drop).map_err(SwarmError::Io),
             Err(_) => self.child.kill().await.map_err(SwarmError::Io),

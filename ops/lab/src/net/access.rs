@@ -49,6 +49,7 @@ impl Direction {
         if sent_at - now > self.link.time_to_send(self.link.queue_bytes) {
             return None;
         }
+
         self.idle_at = sent_at;
 
         let is_lost = self.rng.random_range(0..100) < self.link.loss_percent;

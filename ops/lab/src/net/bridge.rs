@@ -31,6 +31,7 @@ pub(super) fn lay(hosts: &[Host]) -> Result<(), NetError> {
          ip -n {WIRES} link add br0 type bridge stp_state 0 forward_delay 0\n\
          ip -n {WIRES} link set br0 up\n"
     );
+
     for (number, host) in hosts.iter().enumerate() {
         let address = host.address;
         let inside = host.namespace.as_ref().map(|name| format!("-n {name}")).unwrap_or_default();
@@ -43,6 +44,7 @@ pub(super) fn lay(hosts: &[Host]) -> Result<(), NetError> {
         if host.namespace.is_some() {
             let _ = writeln!(script, "ip link set v{number} {place}");
         }
+
         let _ = writeln!(
             script,
             "ip {inside} link set v{number} name eth0\n\
@@ -50,6 +52,7 @@ pub(super) fn lay(hosts: &[Host]) -> Result<(), NetError> {
              ip {inside} link set eth0 up"
         );
     }
+
     tool("sh", &["-s"], &script).map_err(|error| NetError::Lay(error.to_string()))?;
     nft(WIRES, &table()).map_err(NetError::Lay)
 }
@@ -105,12 +108,15 @@ pub(super) fn apply(hosts: &[Host], before: &Grudge, grudge: &Grudge) -> Result<
         }
         by
     };
+
     for to in receivers(before).keys() {
         nft(hosts[*to].name(), "delete table inet refuse\n").map_err(NetError::Change)?;
     }
+
     for (to, from) in receivers(grudge) {
         nft(hosts[to].name(), &refusal(&from)).map_err(NetError::Change)?;
     }
+
     Ok(())
 }
 

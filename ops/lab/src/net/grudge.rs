@@ -130,6 +130,7 @@ impl Shape {
     ) -> Grudge {
         let mut order = masters.to_vec();
         order.shuffle(rng);
+
         let minority = (order.len() - 1) / 2;
         let rest =
             |one: usize| masters.iter().copied().filter(|other| *other != one).collect::<Vec<_>>();
@@ -147,6 +148,7 @@ impl Shape {
             Self::Ring => {
                 let count = order.len();
                 let mut grudge = Grudge::default();
+
                 // Each talks with as many neighbours on either side as a majority needs.
                 let reach = (count / 2).div_ceil(2);
                 for one in 0..count {

@@ -110,9 +110,11 @@ impl Impairments {
             self.felt.lost += 1;
             return Vec::new();
         }
+
         let copies = 1 + usize::from(chance(&mut self.rng, self.weather.doubled));
         self.felt.carried += 1;
         self.felt.doubled += u64::from(copies == 2);
+
         let mut arrivals = Vec::with_capacity(copies);
         for _ in 0..copies {
             let jitter = self.weather.jitter.mul_f64(self.rng.random::<f64>());
@@ -127,6 +129,7 @@ impl Impairments {
             *last = (*last).max(at);
             arrivals.push(at);
         }
+
         arrivals
     }
 }
@@ -144,6 +147,7 @@ mod tests {
                 (0..20_000).map(|step| impairments.send((0, 1), at(step))).collect();
             (arrivals, impairments.felt())
         };
+
         let (arrivals, felt) = travel(3);
         assert_eq!(travel(3), (arrivals, felt));
         assert_ne!(travel(4).1, felt);
@@ -160,10 +164,12 @@ mod tests {
         let mut impairments = Impairments::new(Weather::CLEAR, 1);
         let now = Duration::from_secs(1);
         assert_eq!(impairments.send((0, 1), now), [now]);
+
         impairments.apply(&Grudge { cut: [(0, 1)].into(), ..Grudge::default() });
         assert!(impairments.send((0, 1), now).is_empty());
         assert_eq!(impairments.send((1, 0), now), [now]);
         assert_eq!(impairments.felt().dropped, 1);
+
         impairments.apply(&Grudge::default());
         assert_eq!(impairments.send((0, 1), now), [now]);
     }

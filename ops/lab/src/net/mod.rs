@@ -114,9 +114,11 @@ impl Net {
         for name in hosts.iter().filter_map(|host| host.namespace.as_ref()) {
             script.push_str(&format!("ip netns add {name}\nip -n {name} link set lo up\n"));
         }
+
         // The run's own namespace has a name as well, for tools that enter namespaces by name.
         script.push_str("touch /run/netns/run\nmount --bind /proc/self/ns/net /run/netns/run\n");
         tool("sh", &["-s"], &script).map_err(|error| NetError::Lay(error.to_string()))?;
+
         let link = match wires {
             Wires::Bridge => {
                 bridge::lay(&hosts)?;
@@ -124,6 +126,7 @@ impl Net {
             }
             Wires::Switch(weather) => Link::Switch(switch::Switch::lay(&hosts, weather, seed)?),
         };
+
         Ok(Self { hosts, link, masters, minions })
     }
 
@@ -171,6 +174,7 @@ impl Net {
             Link::Bridge { .. } => "eth0",
             Link::Switch(_) => "tun0",
         };
+
         let mut script = "set -e\n".to_owned();
         for host in &self.hosts {
             let namespace =
@@ -180,6 +184,7 @@ impl Net {
                 address(0)
             );
         }
+
         tool("sh", &["-s"], &script).map(drop).map_err(|error| NetError::Lay(error.to_string()))
     }
 
@@ -242,6 +247,7 @@ pub fn starter(dir: &Path, program: &Path) -> Result<PathBuf, Absent> {
     let failed = |error: std::io::Error| Absent(format!("{}: {error}", dir.display()));
     std::fs::create_dir_all(dir).map_err(failed)?;
     let path = dir.join(program.file_name().unwrap_or_default());
+
     let text = format!(
         "#!/bin/sh\n\
          unset SALTERN_LOG\n\
@@ -253,6 +259,7 @@ pub fn starter(dir: &Path, program: &Path) -> Result<PathBuf, Absent> {
          exec nsenter --net=/run/netns/\"$member\" -- '{}' \"$@\"\n",
         program.display()
     );
+
     let mut file = std::fs::File::options()
         .create(true)
         .truncate(true)

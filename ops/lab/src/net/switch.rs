@@ -71,6 +71,7 @@ impl Shared {
         else {
             return;
         };
+
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
         let Some(sent) = pass(state.uplinks.get_mut(&from), packet, now) else { return };
@@ -82,6 +83,7 @@ impl Shared {
                 state.under_way.push(Reverse((at, number, to, packet.to_vec())));
             }
         }
+
         drop(state);
         self.sent.notify_one();
     }
@@ -126,6 +128,7 @@ impl Switch {
             let made = format!("t{number}");
             devices.push(tun::open(&made)?);
             let address = host.address;
+
             let name = host.namespace.as_deref();
             let inside = name.map(|name| format!("-n {name}")).unwrap_or_default();
             let moved =
@@ -139,6 +142,7 @@ impl Switch {
             );
             tool("sh", &["-s"], &script).map_err(|error| NetError::Lay(error.to_string()))?;
         }
+
         let impairments = Impairments::new(weather, seed);
         let state = Mutex::new(State {
             impairments,
@@ -148,10 +152,12 @@ impl Switch {
             downlinks: BTreeMap::new(),
             seed,
         });
+
         let addresses = hosts.iter().map(|host| host.address).collect();
         let shared =
             Arc::new(Shared { state, sent: Notify::new(), clock: SystemClock::new(), addresses });
         let stop = CancellationToken::new();
+
         let carried = Arc::clone(&shared);
         let stopped = stop.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -163,6 +169,7 @@ impl Switch {
                 }
             });
         })?;
+
         Ok(Self { shared, stop, thread: Some(thread) })
     }
 
@@ -212,12 +219,14 @@ async fn carry(shared: Arc<Shared>, devices: Vec<File>) {
             }
         }
     }
+
     loop {
         let (due, wait) = shared.due();
         for (to, packet) in due {
             // A host that takes no more loses the packet, as a full queue does.
             let _ = (&devices[to]).write(&packet);
         }
+
         tokio::select! {
             () = shared.sent.notified() => {}
             () = tokio::time::sleep(wait.unwrap_or(Duration::from_secs(1))) => {}

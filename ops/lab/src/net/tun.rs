@@ -29,6 +29,7 @@ pub(super) fn open(name: &str) -> std::io::Result<File> {
     let device =
         File::options().read(true).write(true).custom_flags(non_blocking).open("/dev/net/tun")?;
     let mut request = [0_u8; REQUEST_BYTES];
+
     let bytes = name.as_bytes();
     if bytes.len() >= NAME_BYTES {
         return Err(std::io::Error::new(
@@ -36,8 +37,10 @@ pub(super) fn open(name: &str) -> std::io::Result<File> {
             format!("{name:?} is too long for an interface"),
         ));
     }
+
     request[..bytes.len()].copy_from_slice(bytes);
     request[NAME_BYTES..NAME_BYTES + 2].copy_from_slice(&FLAGS.to_ne_bytes());
+
     // SAFETY: TUNSETIFF reads one `struct ifreq` through the pointer that `Setter` passes: 40 bytes
     // on every 64-bit Linux, as many as `request` has, which lives for the whole call. What the
     // kernel writes back goes into the same bytes.

@@ -45,6 +45,7 @@ impl Distances {
         if let Some(twice) = places.iter().find(|place| !seen.insert(*place)) {
             return Err(DistancesError::Twice(twice.clone()));
         }
+
         let pairs: Vec<(&String, &String)> = pairs_of(places);
         if pairs.len() != round_trips.len() {
             let pairs: Vec<String> =
@@ -53,10 +54,12 @@ impl Distances {
             let given = round_trips.len();
             return Err(DistancesError::Count { places, wanted: pairs.len(), given, pairs });
         }
+
         let mut distances = Self::default();
         for ((one, other), round_trip) in pairs.into_iter().zip(round_trips) {
             distances.set(one, other, *round_trip);
         }
+
         Ok(distances)
     }
 
@@ -137,6 +140,7 @@ mod tests {
             "3 places make 3 pairs, and 2 round trips were given; \
              write one each for eu-us, eu-ap, us-ap"
         );
+
         let refused =
             Distances::between(&places(&["eu", "eu"]), &ms(&[80])).expect_err("one place");
         assert_eq!(refused.to_string(), "\"eu\" is named twice: every place has one name");
@@ -148,6 +152,7 @@ mod tests {
         assert_eq!(distances.round_trip("a", "b"), Duration::from_millis(100));
         distances.set("b", "a", Duration::from_millis(5));
         assert_eq!(distances.round_trip("a", "b"), Duration::from_millis(5));
+
         distances.cut("a", "b");
         assert!(distances.is_cut("b", "a"));
         distances.join("b", "a");

@@ -89,6 +89,7 @@ mod tests {
                 .map(|step| line.due(ms(step * 100), ms(50)) - ms(step * 100))
                 .collect::<Vec<_>>()
         };
+
         let ways = run(jitter);
         assert!(ways.iter().all(|way| (ms(50)..=ms(70)).contains(way)));
         let shortest = ways.iter().min();

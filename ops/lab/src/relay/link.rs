@@ -86,6 +86,7 @@ pub async fn relay(
     if stream.set_nodelay(true).and_then(|()| other.set_nodelay(true)).is_err() {
         return;
     }
+
     let (near_read, near_write) = stream.into_split();
     let (far_read, far_write) = other.into_split();
     let over = CancellationToken::new();
@@ -95,6 +96,7 @@ pub async fn relay(
             carry(far_read, near_write, link.clone(), back, over.clone()),
         );
     };
+
     tokio::select! {
         () = both => {}
         () = over.cancelled() => {}
@@ -129,6 +131,7 @@ async fn take(
         let read = (&mut from).take(PIECE_BYTES_MAX as u64).read_buf(&mut buffer).await;
         link.open().await;
         let due = line.due(link.clock.monotonic(), link.one_way());
+
         let body = match read {
             Ok(0) => Body::End,
             Ok(count) => {
@@ -138,6 +141,7 @@ async fn take(
             }
             Err(_) => Body::Gone,
         };
+
         let last = matches!(body, Body::End | Body::Gone);
         if pieces.send(Piece { due, body }).await.is_err() || last {
             return;

@@ -105,6 +105,7 @@ impl Relay {
                 return Err(RelayError::SameSource(site.source));
             }
         }
+
         let mut listeners = Vec::new();
         for site in sites {
             let refuse = |source| RelayError::Listen { address: site.relayed, source };
@@ -112,6 +113,7 @@ impl Relay {
             listener.set_nonblocking(true).map_err(refuse)?;
             listeners.push((site, listener));
         }
+
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -216,8 +218,10 @@ async fn accept_all(
             shared.counters.strangers.fetch_add(1, Ordering::Relaxed);
             continue;
         };
+
         shared.counters.connections.fetch_add(1, Ordering::Relaxed);
         number += 1;
+
         let link = Link {
             here: place.clone(),
             there: site.place.clone(),
@@ -225,6 +229,7 @@ async fn accept_all(
             clock: clock.clone(),
             counters: Arc::clone(&shared.counters),
         };
+
         // Seeds differ by direction, by connection and by site: the pieces of two of them do not
         // wait alike.
         let seed = |direction: u64| {

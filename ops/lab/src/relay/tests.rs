@@ -63,6 +63,7 @@ async fn a_round_trip_takes_what_it_should() {
         two_sites(1, Distances::equal(ms(80)), Jitter::default()).await;
     let echo = tokio::spawn(echo(listener));
     let clock = SystemClock::new();
+
     let began = clock.monotonic();
     let mut stream = dial(from, relayed).await;
     let mut times = Vec::new();
@@ -70,6 +71,7 @@ async fn a_round_trip_takes_what_it_should() {
         let sent = clock.monotonic();
         stream.write_all(&[byte]).await.expect("sent");
         assert_eq!(stream.read_u8().await.expect("echoed"), byte);
+
         times.push(clock.monotonic() - sent);
         if byte == 0 {
             let first = clock.monotonic() - began;
@@ -77,11 +79,13 @@ async fn a_round_trip_takes_what_it_should() {
             times.clear();
         }
     }
+
     assert!(times.iter().all(|time| *time >= ms(80)), "never faster than the distance: {times:?}");
     relay.change(|distances| distances.set("eu", "us", ms(300)));
     let sent = clock.monotonic();
     stream.write_all(&[9]).await.expect("sent");
     assert_eq!(stream.read_u8().await.expect("echoed"), 9);
+
     let farther = clock.monotonic() - sent;
     assert!(farther >= ms(300), "the places moved apart: {farther:?}");
     assert_eq!((relay.connections(), relay.strangers(), relay.bytes()), (1, 0, 20));
@@ -95,6 +99,7 @@ async fn a_long_stream_arrives_whole_and_in_order_whatever_the_jitter() {
     let echo = tokio::spawn(echo(listener));
     let stream = dial(from, relayed).await;
     let (mut read, mut write) = stream.into_split();
+
     // More than may be on its way at once, so that back-pressure is part of the test.
     let words = BYTES_ON_THE_WAY_MAX as u64 / 8 + 100_000;
     let writer = tokio::spawn(async move {
@@ -105,10 +110,12 @@ async fn a_long_stream_arrives_whole_and_in_order_whatever_the_jitter() {
         }
         write.shutdown().await.expect("ended");
     });
+
     let mut reader = tokio::io::BufReader::with_capacity(1 << 20, &mut read);
     for word in 0..words {
         assert_eq!(reader.read_u64().await.expect("echoed"), word);
     }
+
     assert_eq!(reader.read(&mut [0]).await.expect("the end arrives"), 0);
     writer.await.expect("all was sent");
     echo.abort();
@@ -120,6 +127,7 @@ async fn a_sender_waits_when_enough_is_on_its_way() {
         two_sites(3, Distances::equal(ms(20)), Jitter::default()).await;
     let mut stream = dial(from, relayed).await;
     let (_far, _) = listener.accept().await.expect("relayed");
+
     // The far end does not read: what the relay and the kernels hold is all that can be sent.
     let block = vec![7u8; 1 << 20];
     let mut sent = 0usize;
@@ -127,6 +135,7 @@ async fn a_sender_waits_when_enough_is_on_its_way() {
         sent += written.expect("still open");
         assert!(sent < 8 * BYTES_ON_THE_WAY_MAX, "the relay takes without end");
     }
+
     let held = usize::try_from(relay.bytes()).expect("fits");
     assert!(
         held <= BYTES_ON_THE_WAY_MAX + (32 << 20),
@@ -141,6 +150,7 @@ async fn the_end_of_a_connection_arrives_as_late_as_its_bytes() {
     let stream = dial(from, relayed).await;
     let (mut far, _) = listener.accept().await.expect("relayed");
     let clock = SystemClock::new();
+
     // A connection sets out after its handshake; ended before that, it has its whole way before it.
     let ended = clock.monotonic();
     drop(stream);
@@ -161,9 +171,11 @@ async fn strangers_are_refused_and_a_cut_is_silence() {
     let mut stream = dial(from, relayed).await;
     stream.write_all(&[1]).await.expect("sent");
     assert_eq!(stream.read_u8().await.expect("echoed"), 1);
+
     relay.change(|distances| distances.cut("eu", "us"));
     stream.write_all(&[2]).await.expect("the kernel takes it");
     assert!(tokio::time::timeout(ms(300), stream.read_u8()).await.is_err(), "nothing gets through");
+
     relay.change(|distances| distances.join("eu", "us"));
     assert_eq!(stream.read_u8().await.expect("what was on its way arrives"), 2);
     echo.abort();

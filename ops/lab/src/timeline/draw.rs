@@ -142,6 +142,7 @@ impl Drawing<'_> {
                 }
             });
         }
+
         self.y += LANE;
     }
 
@@ -165,6 +166,7 @@ impl Drawing<'_> {
                 text class="tick" x=(LEFT - 6.0) y=(rounded(y + 3.5)) { (label) }
             }
         };
+
         self.shapes.push(frame);
     }
 
@@ -180,6 +182,7 @@ impl Drawing<'_> {
         for (step, moment) in (0_u64..).zip(&series.moments) {
             let at_ms = step * series.step_ms;
             let x = self.x(at_ms);
+
             // Leave a gap between bars, and keep the last one inside the chart.
             let width = (step_width - 0.4).min(WIDTH - RIGHT - x).max(0.2);
 
@@ -192,8 +195,10 @@ impl Drawing<'_> {
                 if count == 0 {
                     continue;
                 }
+
                 let height = CHART * count as f64 / peak as f64;
                 top -= height;
+
                 self.shapes.push(html! {
                     rect class=(class) x=(rounded(x)) y=(rounded(top))
                         width=(format!("{width:.2}")) height=(rounded(height))
@@ -203,6 +208,7 @@ impl Drawing<'_> {
                 });
             }
         }
+
         self.y += CHART + GAP;
     }
 
@@ -227,6 +233,7 @@ impl Drawing<'_> {
             } else {
                 path.push_str(&format!("L{x:.1} {y:.1}"));
             }
+
             after_gap = false;
         }
 
@@ -263,6 +270,7 @@ impl Drawing<'_> {
         if peak == 0 {
             return;
         }
+
         self.frame("minions", "with a master", &[(0.0, "0".into()), (1.0, peak.to_string())]);
 
         let mut path = format!("M{LEFT} {:.1}", self.chart_y(0.0));
@@ -270,6 +278,7 @@ impl Drawing<'_> {
             let y = self.chart_y(count as f64 / peak as f64);
             path.push_str(&format!("H{:.1}V{y:.1}", self.x(at_ms)));
         }
+
         path.push_str(&format!("H{:.1}", WIDTH - RIGHT));
 
         self.path("minions", "minions with a master that answers", &path);
@@ -281,6 +290,7 @@ impl Drawing<'_> {
         let Some(peak) = self.series.moments.iter().filter_map(|moment| moment.lag).max() else {
             return;
         };
+
         // Without a minimum, a lag of one or two entries would fill the chart.
         let peak = peak.max(10);
 
@@ -306,6 +316,7 @@ impl Drawing<'_> {
                 text class="time" x=(rounded(x)) y=(rounded(self.y)) { (second) " s" }
             });
         }
+
         self.y += GAP / 2.0;
     }
 }

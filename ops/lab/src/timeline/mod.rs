@@ -85,9 +85,11 @@ impl Series {
                 Ended::Unknown => series.moments[step].unknown += 1,
             }
         }
+
         for (moment, took) in series.moments.iter_mut().zip(took) {
             (moment.done, moment.took_ms) = (took.len() as u64, Spread::of(&took));
         }
+
         series
     }
 
@@ -106,6 +108,7 @@ pub fn successive<'a>(
     let mut beginnings: Vec<_> = beginnings.collect();
     beginnings.sort_by_key(|(at_ms, _)| *at_ms);
     beginnings.dedup_by_key(|(_, name)| *name);
+
     let ends = beginnings.iter().skip(1).map(|(at_ms, _)| *at_ms).chain([length_ms]);
     let bands = beginnings.iter().zip(ends);
     bands

@@ -59,10 +59,12 @@ impl CallPattern {
                 FUNCTION_NAME_BYTES_MAX,
             ));
         }
+
         let count = self.args.len() + self.kwargs.len();
         if count > PATTERNS_MAX {
             return Err(AccessError::Many(count, "arguments"));
         }
+
         for pattern in self.args.iter().chain(self.kwargs.values()) {
             if anchored(pattern, budget)
                 .map_err(|over| AccessError::Cost("arguments", over))?
@@ -71,6 +73,7 @@ impl CallPattern {
                 return Err(AccessError::Regex(shown(pattern)));
             }
         }
+
         Ok(())
     }
 
@@ -107,11 +110,13 @@ impl CallPattern {
             let Some((regex, steps_per_byte)) = anchored(pattern, budget)? else {
                 return Ok(false);
             };
+
             budget.spend(steps_per_byte.saturating_mul(text.len() as u64))?;
             if !regex.is_match(&text) {
                 return Ok(false);
             }
         }
+
         Ok(true)
     }
 }
@@ -207,6 +212,7 @@ mod tests {
                 "{words:?}"
             );
         }
+
         assert_eq!(pattern.check(&mut Budget::full()), Ok(()));
         assert_eq!(
             CallPattern { args: vec!["a)|(b".into()], ..pattern }.check(&mut Budget::full()),

@@ -296,12 +296,14 @@ impl Grant {
         if self.calls.len() > PATTERNS_MAX {
             return Err(AccessError::Many(self.calls.len(), "calls"));
         }
+
         let mut budget = Budget::full();
         self.calls.iter().try_for_each(|pattern| pattern.check(&mut budget))?;
         let lists = [
             ("functions", &self.functions, FUNCTION_NAME_BYTES_MAX),
             (TARGETS, &self.targets, MINION_ID_BYTES_MAX),
         ];
+
         for (what, patterns, bytes_max) in lists {
             match self.role {
                 Role::Operator
@@ -314,9 +316,11 @@ impl Grant {
                 Role::Viewer if what == TARGETS => {}
                 Role::Viewer | Role::Admin => return Err(AccessError::Idle(self.role, what)),
             }
+
             if patterns.len() > PATTERNS_MAX {
                 return Err(AccessError::Many(patterns.len(), what));
             }
+
             let good = |text: &&String| {
                 (1..=bytes_max).contains(&text.len())
                     && !text.chars().any(|c| c.is_whitespace() || c.is_control())
@@ -324,12 +328,14 @@ impl Grant {
             if let Some(wrong) = patterns.iter().find(|text| !good(text)) {
                 return Err(AccessError::Pattern(shown(wrong), what, bytes_max));
             }
+
             let steps: u64 =
                 patterns.iter().map(|pattern| Glob::new(pattern).steps_max(bytes_max)).sum();
             if steps > GLOB_STEPS_MAX {
                 return Err(AccessError::Cost(what, OverBudget::Steps(GLOB_STEPS_MAX)));
             }
         }
+
         Ok(())
     }
 
@@ -367,8 +373,10 @@ impl Grant {
         if self.role == Role::Admin {
             return Ok(());
         }
+
         let mut budget = Budget::full();
         self.may_call(who, call, &mut budget)?;
+
         let globs: Vec<Glob> = self.targets.iter().map(|pattern| Glob::new(pattern)).collect();
         let mut is_empty = true;
         for minion in minions {
@@ -380,6 +388,7 @@ impl Grant {
                 )?,
                 None => false,
             };
+
             if !fits {
                 let minion =
                     minion.map_or_else(|| "a minion without a name".into(), MinionId::to_string);
@@ -390,9 +399,11 @@ impl Grant {
                 });
             }
         }
+
         if is_empty {
             return Err(Denied::NoTargets { who: who.into() });
         }
+
         Ok(())
     }
 
@@ -412,12 +423,14 @@ impl Grant {
         {
             return Err(Denied::Function { who, function, allowed: list(&self.runnable()) });
         }
+
         if !patterns.is_empty()
             && !any_within(&who, patterns.iter().map(|pattern| pattern.allows(call, budget)))?
         {
             let allowed: Vec<String> = patterns.iter().map(ToString::to_string).collect();
             return Err(Denied::Arguments { who, function, allowed: list(&allowed) });
         }
+
         Ok(())
     }
 }

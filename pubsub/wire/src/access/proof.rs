@@ -91,6 +91,7 @@ mod tests {
             assert!(!proof.proves(&public_key_of(&text), &ChannelBinding([2; 32])));
             assert!(!proof.proves(&public_key_of("another"), &here));
         }
+
         assert_eq!(
             ["", "Bearer x", "Saltern-Proof ", "Saltern-Proof ."].map(TokenProof::parse),
             [None; 4]

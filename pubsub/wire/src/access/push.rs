@@ -39,6 +39,7 @@ impl Grant {
         if self.role == Role::Admin || self.push_patterns(tree).any(allows) {
             return Ok(());
         }
+
         let (verb, sign) = if force { ("force a push", "+") } else { ("push", "") };
         Err(Denied::Push {
             who: who.into(),
@@ -60,6 +61,7 @@ impl Grant {
         if self.push.len() > PATTERNS_MAX {
             return Err(AccessError::Many(self.push.len(), "pushes"));
         }
+
         let wrong = self.push.iter().find(|text| PushPattern::parse(text).is_none());
         wrong.map_or(Ok(()), |text| Err(AccessError::Push(shown(text))))
     }

@@ -19,6 +19,7 @@ fn a_token_is_read_as_it_was_written_and_nothing_else_is_one() {
     assert_eq!(text.parse::<ApiToken>(), Ok(token.clone()));
     assert!(!format!("{token:?}").contains(&"ab".repeat(9)), "{token:?}");
     assert_ne!(token.public_key(), ApiToken::from_random([0xac; 40]).public_key());
+
     for wrong in [
         "",
         "slt_",
@@ -30,6 +31,7 @@ fn a_token_is_read_as_it_was_written_and_nothing_else_is_one() {
     ] {
         assert_eq!(wrong.parse::<ApiToken>(), Err(AccessError::Token), "{wrong}");
     }
+
     for wrong in ["", "12", "abababababababaB", "zzzzzzzzzzzzzzzz", "abababababababab00"] {
         assert!(wrong.parse::<TokenId>().is_err(), "{wrong}");
     }
@@ -58,6 +60,7 @@ fn an_invalid_grant_is_refused() {
         let error = grant.check().expect_err(words).to_string();
         assert!(error.contains(words), "{error}");
     }
+
     let some = Grant { role: Role::Viewer, ..operator(&[], &["web-*"]) };
     for grant in [Grant::admin(), Grant::viewer(), operator(&["*"], &["web-*"]), some] {
         assert_eq!(grant.check(), Ok(()));
@@ -76,6 +79,7 @@ fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is
             .map_err(|denied| denied.to_string())
     };
     assert_eq!(asks("test.ping", &[Some(&web)]), Ok(()));
+
     for (function, minions, words) in [
         (
             "cmd.run",
@@ -90,6 +94,7 @@ fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is
         let denied = asks(function, &minions).expect_err(words);
         assert!(denied.contains(words), "{denied}");
     }
+
     let none = Grant { targets: Vec::new(), ..grant.clone() };
     for minions in [vec![], vec![Some(&web)]] {
         assert!(
@@ -97,6 +102,7 @@ fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is
             "no targets are not all targets"
         );
     }
+
     assert!(Grant::viewer().may_run("eve", &call("test.ping"), [Some(&web)].into_iter()).is_err());
     assert_eq!(Grant::admin().may_run("root", &call("cmd.run"), [].into_iter()), Ok(()));
 }
@@ -125,6 +131,7 @@ fn roles_are_ordered_and_have_one_word_each() {
     for role in [Role::Viewer, Role::Operator, Role::Admin] {
         assert_eq!(role.to_string().parse(), Ok(role));
     }
+
     let error = "root".parse::<Role>().expect_err("no role").to_string();
     assert!(error.contains("viewer, operator or admin"), "{error}");
     assert!(check_name("ci@build-1.example").is_ok());

@@ -144,6 +144,7 @@ mod tests {
     fn a_join_is_believed_from_the_holder_of_the_key_only_and_exactly_as_it_was_signed() {
         let own = Identity::from_seed([1; 32]);
         let other = Identity::from_seed([2; 32]);
+
         let address = |port| Address::new("m2.example", port);
         let endpoints = Endpoints {
             fanout: address(4505),
@@ -151,6 +152,7 @@ mod tests {
             mesh: address(4510),
             api: address(4511),
         };
+
         let name = "m2".to_owned();
         let region = "eu".to_owned();
         let zone = "a".to_owned();

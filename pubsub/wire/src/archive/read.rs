@@ -154,6 +154,7 @@ impl Reader {
             }
             (self.begun, used) = (true, MAGIC.len());
         }
+
         loop {
             if self.end.is_some() {
                 if used < self.buffer.len() {
@@ -161,12 +162,14 @@ impl Reader {
                 }
                 break;
             }
+
             let rest = self.buffer.get(used..).unwrap_or_default();
             let Some((head, rest)) = rest.split_first_chunk::<HEADER_BYTES>() else { break };
             let from = self.at + used as u64;
             let (kind, len) = self.read_header(head, from)?;
             let whole = HEADER_BYTES + len + SUM_BYTES;
             let Some(body) = rest.get(..len) else { break };
+
             let Some(found) = rest.get(len..len + SUM_BYTES) else { break };
             let place = Place { section: self.number, bytes: from..from + whole as u64 };
             let expected = sum(&self.before, head, body);
@@ -176,12 +179,14 @@ impl Reader {
                     cause: "its checksum does not fit".into(),
                 });
             }
+
             let body = body.to_vec();
             parts.push(self.section(kind, &body, &place)?);
             used += whole;
             self.number += 1;
             self.before = expected;
         }
+
         self.buffer.drain(..used);
         self.at += used as u64;
         Ok(parts)
@@ -234,6 +239,7 @@ impl Reader {
                         end.rows, self.rows
                     )));
                 }
+
                 self.end = Some((end.clone(), self.before));
                 Ok(Part::End(Box::new(end)))
             }
@@ -251,6 +257,7 @@ impl Reader {
             if !follows {
                 return Err(format!("a row of the table {table} is not in order"));
             }
+
             self.last = Some((table.to_owned(), key.clone()));
             *self.rows.entry(table.to_owned()).or_default() += 1;
         }
@@ -263,6 +270,7 @@ impl Reader {
         if let Some(failed) = self.failed {
             return Err(failed);
         }
+
         let length = self.at + self.buffer.len() as u64;
         let (Some(head), Some((end, sum))) = (self.head, self.end) else {
             let place = Place { section: self.number, bytes: self.at..length };
@@ -272,17 +280,20 @@ impl Reader {
                 ArchiveError::Foreign
             });
         };
+
         let refuse = |cause: String| ArchiveError::Seal(cause);
         let certificate = end
             .certificate
             .verify(&head.ca)
             .map_err(|error| refuse(format!("certificate: {error}")))?;
+
         if (certificate.cluster, certificate.master) != (head.cluster, head.by) {
             return Err(refuse(format!(
                 "master {} of cluster {} signed",
                 certificate.master, certificate.cluster
             )));
         }
+
         let seal =
             end.seal.verify(&certificate.public_key).map_err(|error| refuse(error.to_string()))?;
         if (seal.cluster, seal.sum) != (head.cluster, sum)
@@ -291,6 +302,7 @@ impl Reader {
         {
             return Err(refuse("it was made for another archive".into()));
         }
+
         let written_by = certificate.name.clone();
         Ok(Verified { head, end, bytes: length, sections: self.number, written_by })
     }
@@ -316,6 +328,7 @@ fn parse_rows(body: &[u8]) -> Option<Rows> {
     let name = std::str::from_utf8(name)
         .ok()
         .filter(|name| !name.is_empty() && name.len() <= TABLE_BYTES_MAX)?;
+
     let mut rows = Vec::new();
     while !rest.is_empty() {
         let (key, behind) = field(rest)?;

@@ -47,6 +47,7 @@ fn archive(rows: &[(&'static str, usize, usize)]) -> Vec<u8> {
             bytes.extend(writer.row(table, &row.to_be_bytes(), &vec![7; *len]).unwrap_or_default());
         }
     }
+
     let counts = BTreeMap::from([("jobs".to_owned(), 3)]);
     bytes.extend(writer.finish(counts, certificate(), |seal| Signed::new(seal, &identity(2))));
     bytes
@@ -80,6 +81,7 @@ fn it_is_read_as_it_was_written_however_it_is_cut() {
     else {
         panic!("{whole:?}")
     };
+
     assert_eq!(
         (table.as_str(), rows.len(), rows[1].0.as_slice()),
         ("keys", 3, 1usize.to_be_bytes().as_slice())
@@ -94,6 +96,7 @@ fn rows_are_gathered_to_sections_of_bounded_size() {
     let bytes = archive(&[("returns", 30, 100_000)]);
     let (parts, verified) = read(&bytes, 64 * 1024).expect("whole");
     assert!(verified.sections > 8, "{} sections", verified.sections);
+
     let most = parts
         .iter()
         .map(|part| if let Part::Rows { rows, .. } = part { rows.len() } else { 0 })
@@ -107,6 +110,7 @@ fn every_flipped_bit_is_found_and_nothing_before_it_is_doubted() {
     for bit in 0..bytes.len() * 8 {
         let mut bent = bytes.clone();
         bent[bit / 8] ^= 1 << (bit % 8);
+
         let at = (bit / 8) as u64;
         match read(&bent, bytes.len()) {
             Err(ArchiveError::Foreign) => assert!(at < 16),
@@ -128,6 +132,7 @@ fn a_cut_and_a_longer_file_are_told_apart() {
             other => panic!("{len} bytes: {other:?}"),
         }
     }
+
     let longer = [bytes.as_slice(), b"x"].concat();
     assert_eq!(read(&longer, 9).err(), Some(ArchiveError::Behind { at: bytes.len() as u64 }));
 }
@@ -144,6 +149,7 @@ fn a_section_that_was_left_out_or_moved_is_found() {
     let second = section(first.end);
     let third = section(second.end);
     let without = [&bytes[..second.start], &bytes[second.end..]].concat();
+
     let swapped = [
         &bytes[..second.start],
         &bytes[third.clone()],
@@ -151,6 +157,7 @@ fn a_section_that_was_left_out_or_moved_is_found() {
         &bytes[third.end..],
     ]
     .concat();
+
     for bent in [without, swapped] {
         let Err(ArchiveError::Wrong { place, .. }) = read(&bent, 50) else {
             panic!("it was taken")
@@ -170,9 +177,11 @@ fn only_a_master_of_the_cluster_can_have_written_it() {
             }));
             read(&bytes, 99).map(drop)
         };
+
     assert_eq!(forged(1, 2), Ok(()));
     assert!(matches!(forged(1, 9), Err(ArchiveError::Seal(_))), "another key signed");
     assert!(matches!(forged(9, 2), Err(ArchiveError::Seal(_))), "another CA");
+
     let (writer, mut bytes) = Writer::new(&ArchiveHead { by: MasterId(3), ..head() });
     bytes.extend(
         writer.finish(BTreeMap::new(), certificate(), |seal| Signed::new(seal, &identity(2))),
@@ -202,6 +211,7 @@ fn an_archive_of_the_first_format_is_read_for_ever() {
 fn fuzz_archive() {
     crate::keep!("archive", "small", small());
     crate::keep!("archive", "empty", archive(&[]));
+
     crate::fuzz!("archive", |bytes: &[u8]| {
         let mut reader = Reader::new();
         let mut taken = 0;

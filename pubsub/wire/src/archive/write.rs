@@ -43,10 +43,12 @@ impl Writer {
             self.body.push(cast::saturating::<u8>(table.len()));
             self.body.extend_from_slice(table.as_bytes());
         }
+
         for part in [key, value] {
             self.body.extend_from_slice(&cast::saturating::<u32>(part.len()).to_be_bytes());
             self.body.extend_from_slice(part);
         }
+
         *self.rows.entry(table.to_owned()).or_default() += 1;
         section
     }
@@ -66,6 +68,7 @@ impl Writer {
             rows: rows.clone(),
             counts: counts.clone(),
         };
+
         let end = ArchiveEnd { rows, counts, seal: sign(&seal), certificate };
         bytes.extend(self.section(KIND_END, &crate::encode(&end)));
         bytes

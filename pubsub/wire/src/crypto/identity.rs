@@ -85,6 +85,7 @@ impl PublicKey {
         if digest.is_some_and(|digest| memo::is_known(&digest)) {
             return Ok(());
         }
+
         let key = VerifyingKey::from_bytes(&self.0).map_err(|_| SignatureError::Key)?;
         let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
         key.verify_strict(&framed, &signature).map_err(|_| SignatureError::Forged)?;
@@ -312,6 +313,7 @@ mod tests {
         let signed = Signed::new(&Note("x".into()), &alice);
         assert_eq!(*signed.verify(&alice.public_key()).expect("own signature"), Note("x".into()));
         assert_eq!(signed.verify(&mallory.public_key()).err(), Some(SignatureError::Forged));
+
         for at in 0..signed.body.len() {
             let mut bent = signed.clone();
             bent.body[at] ^= 1;

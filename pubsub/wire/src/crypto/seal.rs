@@ -86,6 +86,7 @@ impl Sealer {
         let Some((prefix, body)) = sealed.split_first_chunk::<PREFIX_BYTES>() else {
             return Err(UnsealError::Short { len: sealed.len() });
         };
+
         let [version, nonce @ ..] = *prefix;
         if version != VERSION {
             return Err(UnsealError::Version { found: version });
@@ -93,6 +94,7 @@ impl Sealer {
         if body.len() < 16 {
             return Err(UnsealError::Short { len: sealed.len() });
         }
+
         let payload = Payload { msg: body, aad: context.as_bytes() };
         self.cipher(context)
             .decrypt(&Nonce::from(nonce), payload)
@@ -130,6 +132,7 @@ mod tests {
         let sealed = ours.seal("cluster ca", b"the key", [9; 12]);
         assert_eq!(ours.open("cluster ca", &sealed).expect("ours").as_slice(), b"the key");
         assert_eq!(ours.open("pillar", &sealed), Err(UnsealError::Sealed { context: "pillar" }));
+
         let theirs = Sealer::new([2; 32]);
         assert_eq!(
             theirs.open("cluster ca", &sealed),
@@ -148,6 +151,7 @@ mod tests {
             assert!(sealer.open("x", &bent).is_err(), "byte {at}");
             assert!(sealer.open("x", &sealed[..at]).is_err(), "cut at {at}");
         }
+
         assert_eq!(sealer.open("x", &[2; 40]), Err(UnsealError::Version { found: 2 }));
         assert_eq!(sealer.open("x", &[1; 28]), Err(UnsealError::Short { len: 28 }));
     }

@@ -85,10 +85,12 @@ impl FrameHeader {
         if len < FRAME_HEADER_BYTES + TAG_BYTES + SIGNATURE_BYTES {
             return Err(OpenError::Short { len });
         }
+
         let (version, rest) = frame.split_first().ok_or(OpenError::Short { len })?;
         if *version != VERSION {
             return Err(OpenError::Version { found: *version });
         }
+
         let (master, rest) = rest.split_first_chunk().ok_or(OpenError::Short { len })?;
         let (epoch, rest) = rest.split_first_chunk().ok_or(OpenError::Short { len })?;
         let (stream, rest) = rest.split_first_chunk().ok_or(OpenError::Short { len })?;
@@ -151,17 +153,20 @@ impl FrameSealer {
         if self.counter >= FRAMES_PER_KEY_MAX {
             return Err(SealError::Exhausted { epoch: self.key.epoch });
         }
+
         let plaintext = encode(broadcast);
         let len = FRAME_HEADER_BYTES + plaintext.len() + TAG_BYTES + SIGNATURE_BYTES;
         if len > FANOUT_FRAME_BYTES_MAX {
             return Err(SealError::Large { len, max: FANOUT_FRAME_BYTES_MAX });
         }
+
         let header = FrameHeader {
             master: self.key.master,
             epoch: self.key.epoch,
             stream: self.key.stream,
             counter: self.counter,
         };
+
         self.counter += 1;
         let prefix = header.to_bytes();
         let payload = Payload { msg: &plaintext, aad: &prefix };
@@ -298,6 +303,7 @@ impl FrameOpener {
         {
             return;
         }
+
         let before = std::mem::replace(&mut self.current, Generation::new(key));
         self.previous = Some((before, now + PREVIOUS_KEY_ACCEPTED));
     }
@@ -309,6 +315,7 @@ impl FrameOpener {
         if header.master != master {
             return Err(OpenError::WrongMaster { found: header.master, expected: master });
         }
+
         let (signed, signature) = frame
             .split_last_chunk::<SIGNATURE_BYTES>()
             .ok_or(OpenError::Short { len: frame.len() })?;
@@ -316,6 +323,7 @@ impl FrameOpener {
             .verify(CONTEXT, signed, &Signature(*signature))
             .map_err(|_| OpenError::Forged { master })?;
         self.previous.take_if(|(_, until)| *until <= now);
+
         let newest = self.current.key.epoch;
         let generation = if self.current.fits(&header) {
             &mut self.current
@@ -327,9 +335,11 @@ impl FrameOpener {
                 }
             }
         };
+
         if header.counter < generation.next {
             return Err(OpenError::Replayed { counter: header.counter, expected: generation.next });
         }
+
         let (prefix, body) = signed
             .split_first_chunk::<FRAME_HEADER_BYTES>()
             .ok_or(OpenError::Short { len: frame.len() })?;
@@ -444,6 +454,7 @@ mod tests {
         let mut new = FrameSealer::new(key(2), Identity::from_seed([1; 32]));
         let early = new.seal(&keepalive(10)).expect("seal");
         assert_eq!(opener.open(&early, NOW), Err(OpenError::UnknownEpoch { epoch: 2, newest: 1 }));
+
         opener.rekey(key(2), NOW);
         assert_eq!(opener.open(&early, NOW), Ok(keepalive(10)));
         let late = old.seal(&keepalive(2)).expect("seal");
@@ -452,6 +463,7 @@ mod tests {
             opener.open(&late, NOW).err(),
             Some(OpenError::Replayed { counter: 0, expected: 1 })
         );
+
         let later = old.seal(&keepalive(3)).expect("seal");
         let expect = OpenError::UnknownEpoch { epoch: 1, newest: 2 };
         assert_eq!(opener.open(&later, NOW + Duration::from_secs(30)), Err(expect));

@@ -87,6 +87,7 @@ impl Tree {
         entries.sort_by_cached_key(|(name, entry)| {
             [name.as_str(), if entry.kind == EntryKind::Directory { "/" } else { "" }].concat()
         });
+
         let mut content = Vec::new();
         for (name, entry) in entries {
             for part in
@@ -155,6 +156,7 @@ impl Modes {
                 u32::from_str_radix(mode, 8).ok().filter(|mode| *mode <= 0o7777)?,
             ))
         };
+
         let rows = std::str::from_utf8(content)
             .ok()
             .and_then(|text| text.split_terminator('\n').map(row).collect());

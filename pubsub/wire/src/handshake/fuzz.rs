@@ -69,6 +69,7 @@ fn fuzz_handshake_hello() {
 fn fuzz_handshake_answer() {
     let [_, answer, _] = recorded();
     crate::keep!("handshake_answer", "good", answer);
+
     crate::fuzz!("handshake_answer", |bytes: &[u8]| {
         let mut initiator = initiator();
         initiator.hello().expect("hello");
@@ -84,6 +85,7 @@ fn fuzz_handshake_answer() {
 fn fuzz_handshake_proof() {
     let [hello, _, proof] = recorded();
     crate::keep!("handshake_proof", "good", proof);
+
     crate::fuzz!("handshake_proof", |bytes: &[u8]| {
         let mut responder = responder();
         responder.handle_hello(&hello).expect("answer");
@@ -112,6 +114,7 @@ fn fuzz_handshake_master_proof() {
         signature,
     });
     crate::keep!("handshake_master_proof", "good", proof);
+
     crate::fuzz!("handshake_master_proof", |bytes: &[u8]| {
         let Ok(answer) = impostor(bytes) else { return false };
         let mut initiator = initiator();
@@ -137,12 +140,14 @@ fn fuzz_handshake_minion_proof() {
         let payload = payload(&noise);
         (responder, noise.write(3, &payload), payload)
     };
+
     let good = |noise: &Noise| {
         let signature = identity(3).sign(MINION_CONTEXT, &bound(&noise.hash(), noise.own_static()));
         let minion = MinionId::new("web-1").expect("valid");
         encode(&MinionProof { minion, public_key: identity(3).public_key(), signature })
     };
     crate::keep!("handshake_minion_proof", "good", writer(&good).2);
+
     crate::fuzz!("handshake_minion_proof", |bytes: &[u8]| {
         let (responder, message, _) = writer(&|_| bytes.to_vec());
         let Ok(message) = message else { return false };

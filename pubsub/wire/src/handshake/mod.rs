@@ -242,9 +242,11 @@ impl Initiator {
         if found != expected {
             return Err(HandshakeError::WrongCa { expected, found });
         }
+
         let certificate =
             proof.certificate.verify(&proof.ca).map_err(HandshakeError::NotCertified)?;
         let foreign = self.expectation.cluster.filter(|expected| *expected != certificate.cluster);
+
         // A higher generation under the same CA may be a cluster that was restored from ours: its
         // master list has to say so, before anything else that it says counts.
         if let Some(expected) =
@@ -256,6 +258,7 @@ impl Initiator {
             let lowest = self.expectation.generation_min;
             return Err(HandshakeError::OldGeneration { lowest, found: certificate.generation });
         }
+
         let remote = self.noise.remote_static(2)?;
         certificate
             .public_key
@@ -264,6 +267,7 @@ impl Initiator {
                 role: "master",
                 claimed: certificate.public_key.fingerprint(),
             })?;
+
         Ok(ProvenMaster { certificate, ca: proof.ca })
     }
 }
@@ -299,6 +303,7 @@ impl Responder {
             [found, ..] => return Err(HandshakeError::Version { found: *found }),
             [] => return Err(HandshakeError::Malformed { step: 1, cause: CodecError::Short }),
         }
+
         let hash = self.noise.hash();
         let signature = self.identity.sign(MASTER_CONTEXT, &bound(&hash, self.noise.own_static()));
         let proof = MasterProof { certificate: self.certificate.clone(), ca: self.ca, signature };

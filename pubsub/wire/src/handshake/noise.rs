@@ -129,6 +129,7 @@ impl Noise {
         if message.len() > NOISE_MESSAGE_BYTES_MAX {
             return Err(HandshakeError::Tampered { step });
         }
+
         let mut payload = vec![0; message.len()];
         let len = self
             .state
@@ -187,6 +188,7 @@ impl SendCipher {
         if len > NOISE_BODY_BYTES_MAX {
             return Err(CipherError::Large { len, max: NOISE_BODY_BYTES_MAX });
         }
+
         let mut message = vec![0; len + TAG_BYTES];
         let nonce = self.nonce;
         let written = self.state.write_message(nonce, plaintext, &mut message);
@@ -215,6 +217,7 @@ impl ReceiveCipher {
         if len > NOISE_MESSAGE_BYTES_MAX {
             return Err(CipherError::Large { len, max: NOISE_MESSAGE_BYTES_MAX });
         }
+
         let mut plaintext = vec![0; len];
         let nonce = self.nonce;
         let read = self.state.read_message(nonce, message, &mut plaintext);

@@ -119,6 +119,7 @@ mod tests {
         frozen.extend_from_slice(&[7; 16]);
         assert_eq!(slot.to_bytes().as_slice(), frozen);
         assert_eq!(Slot::from_bytes(&frozen), Some(slot));
+
         let full = Slot { wait_ms: 9, ticket: None };
         assert_eq!(Slot::from_bytes(&full.to_bytes()), Some(full), "no ticket");
         let ages = Slot { wait_ms: u32::MAX, ticket: None };

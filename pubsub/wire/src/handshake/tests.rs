@@ -98,6 +98,7 @@ fn the_right_pair_comes_together_and_talks_both_ways() {
     );
     assert_eq!(minion.peer.certificate.public_key, world.master.public_key());
     assert_eq!(minion.peer.ca, world.ca.public_key());
+
     for text in [b"one".as_slice(), b"", &[7; NOISE_BODY]] {
         let up = minion.sender.encrypt(text).expect("encrypt");
         assert_eq!(master.receiver.decrypt(&up).expect("decrypt"), text);
@@ -140,6 +141,7 @@ fn a_message_of_a_session_passes_once_and_in_order() {
         "repeated"
     );
     assert!(minion.receiver.decrypt(&second).is_err(), "reflected");
+
     let large = minion.sender.encrypt(&vec![0; NOISE_BODY + 1]);
     assert_eq!(large, Err(CipherError::Large { len: NOISE_BODY + 1, max: NOISE_BODY }));
 }
@@ -189,6 +191,7 @@ fn another_cluster_and_a_fenced_generation_are_refused() {
         Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
     let expect = HandshakeError::WrongCluster { expected: elsewhere, found: cluster() };
     assert_eq!(world.verdict(initiator, world.responder()).err(), Some(expect));
+
     // A cluster that was restored from ours has a higher generation; its master list decides, and
     // comes later.
     let expectation =
@@ -196,11 +199,13 @@ fn another_cluster_and_a_fenced_generation_are_refused() {
     let initiator =
         Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
     assert!(world.verdict(initiator, world.responder()).is_ok(), "it may be a successor");
+
     let expectation = Expectation { generation_min: 4, ..world.expectation() };
     let initiator =
         Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
     let expect = HandshakeError::OldGeneration { lowest: 4, found: 3 };
     assert_eq!(world.verdict(initiator, world.responder()).err(), Some(expect));
+
     let expectation = Expectation { cluster: None, ..world.expectation() };
     let initiator =
         Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
@@ -241,6 +246,7 @@ fn a_recorded_proof_is_worth_nothing_in_another_session() {
         Responder::new(world.master.clone(), certificate, world.ca.public_key(), &entropy(33));
     later.handle_hello(&hello).expect("a hello is anonymous");
     assert_eq!(later.handle_proof(&proof).err(), Some(HandshakeError::Tampered { step: 3 }));
+
     let mut fresh =
         Initiator::new(world.minion.clone(), world.id.clone(), world.expectation(), &entropy(44));
     fresh.hello().expect("hello");
@@ -257,6 +263,7 @@ fn every_changed_byte_of_every_message_is_refused() {
             }
             message
         };
+
         let mut initiator = world.initiator();
         let mut responder = world.responder();
         let hello = bent(1, initiator.hello()?);
@@ -266,6 +273,7 @@ fn every_changed_byte_of_every_message_is_refused() {
         responder.handle_proof(&proof)?;
         Ok([hello.len(), answer.len(), proof.len()])
     };
+
     let lengths = pristine(None).expect("untouched");
     for (step, len) in (1..).zip(lengths) {
         // The highest bit of an X25519 public key carries nothing, but bit 0 that is flipped here
@@ -287,6 +295,7 @@ fn another_version_and_rubbish_are_named() {
         world.responder().handle_hello(&vec![0; NOISE_MESSAGE_BYTES_MAX + 1]),
         Err(HandshakeError::Tampered { step: 1 })
     );
+
     let empty = HandshakeError::Malformed { step: 1, cause: CodecError::Short };
     assert_eq!(world.responder().handle_hello(&[0; 32]), Err(empty));
 }

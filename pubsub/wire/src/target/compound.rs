@@ -55,17 +55,21 @@ fn words(text: &str) -> Vec<Word<'_>> {
             word = rest;
             at += 1;
         }
+
         let body = &word[..unopened(word)];
         if !body.is_empty() {
             out.push(Word { text: body, position: at });
         }
+
         at += body.chars().count();
         for closing in word[body.len()..].split_inclusive(')') {
             out.push(Word { text: closing, position: at });
             at += closing.chars().count();
         }
+
         position += piece.chars().count();
     }
+
     out
 }
 
@@ -136,6 +140,7 @@ impl<'a> Parser<'a, '_> {
     fn word(&mut self) -> Result<Node, TargetError> {
         let Some(word) = self.peek() else { return Err(self.ended(OPERAND)) };
         self.at += 1;
+
         // The node is held in a vector that grows by doubling, and is copied once when ids are
         // merged.
         self.compiler.budget.keep(4 * size_of::<Node>())?;
@@ -150,6 +155,7 @@ impl<'a> Parser<'a, '_> {
         if self.open.len() == TARGET_DEPTH_MAX {
             return Err(TargetError::Deep { position });
         }
+
         self.open.push(position);
         let node = self.any()?;
         match self.peek() {
@@ -184,6 +190,7 @@ fn merge_ids(nodes: Vec<Node>) -> Vec<Node> {
     for node in nodes {
         if let Node::Ids(more) = node { ids.extend(more) } else { merged.push(node) }
     }
+
     if !ids.is_empty() {
         merged.insert(0, Node::Ids(ids));
     }
@@ -204,9 +211,11 @@ fn merge_excluded_ids(nodes: Vec<Node>) -> Vec<Node> {
             merged.push(node);
         }
     }
+
     if !ids.is_empty() {
         merged.insert(0, Node::Not(Box::new(Node::Ids(ids))));
     }
+
     merged
 }
 
@@ -229,10 +238,12 @@ fn operand(word: Word<'_>, compiler: &mut Compiler<'_>) -> Result<Node, TargetEr
     let (Some(engine), Some('@')) = (chars.next(), chars.next()) else {
         return compiler.glob(text, position);
     };
+
     let body = chars.as_str();
     if body.is_empty() && matches!(engine, 'G' | 'E' | 'L') {
         return Err(word.unexpected("something after the '@', without a space"));
     }
+
     let unsupported =
         |meaning| TargetError::Unsupported { word: shown(text), position, engine, meaning };
     match engine {

@@ -47,6 +47,7 @@ fn no_target_takes_more_memory_than_the_budget() {
         compound(format!("E@({}){{9999}}", ["abcdefgh"; 2000].join("|"))),
         compound("E@((((a{9999}){9999}){9999}){9999}){9999}".into()),
     ];
+
     let either =
         ["a", "?", "L@a", "E@a", "G@a:b", "(not a)", "[a]*[a]*[a]", &"[".repeat(1000)].map(filled);
     let regexes = ["a", ".", "a|", "()", "a*", "[ab]", r"\b", "(?i)a", "ä"]
@@ -62,6 +63,7 @@ fn no_target_takes_more_memory_than_the_budget() {
             peak as usize <= TARGET_MEMORY_BYTES_MAX + COMPILER_BYTES,
             "{target:.40} took {peak} bytes"
         );
+
         let is_too_expensive = matches!(error, Some(TargetError::Cost(_)));
         assert!(
             is_too_expensive || (error.is_none() && number >= refused.len()),
@@ -118,6 +120,7 @@ fn large_honest_targets_fit_the_budget_on_ten_thousand_minions() {
             let matches = matcher.matches(&id(number), &grains, &mut budget);
             meant += usize::from(matches.unwrap_or_else(|over| panic!("{target:.40}: {over}")));
         }
+
         println!("{target:.40}: {} steps, {} bytes", budget.steps(), budget.bytes());
         assert_eq!(meant, expect, "{target:.40}");
     }

@@ -48,6 +48,7 @@ impl Glob {
         let chars: Vec<char> = pattern.chars().collect();
         let mut segments = Vec::new();
         let mut tokens = Vec::new();
+
         // Once a `[` has found no `]`, no later one searches again.
         let mut may_close = true;
         let mut at = 0;
@@ -70,6 +71,7 @@ impl Glob {
                 other => tokens.push(Token::Char(other)),
             }
         }
+
         segments.push(Segment::new(tokens));
 
         let head = segments.remove(0);
@@ -264,9 +266,11 @@ impl Token {
 fn set(chars: &[char]) -> Option<(Token, usize)> {
     let negated = chars.first() == Some(&'!');
     let start = usize::from(negated);
+
     // A `]` right at the start is a member, as in every shell.
     let search = if chars.get(start) == Some(&']') { start + 1 } else { start };
     let end = search + chars.get(search..)?.iter().position(|c| *c == ']')?;
+
     let members = &chars[start..end];
     let mut ranges = Vec::new();
     let mut at = 0;
@@ -285,6 +289,7 @@ fn set(chars: &[char]) -> Option<(Token, usize)> {
             }
         }
     }
+
     Some((Token::Set { negated, ranges }, end + 1))
 }
 

@@ -83,6 +83,7 @@ impl GrainPattern {
                 Err(error) => return Err(error),
             }
         }
+
         splits.shrink_to_fit();
         Ok(Self(splits))
     }
@@ -156,6 +157,7 @@ impl Split {
                 }
             }
         }
+
         Ok(Some(false))
     }
 
@@ -163,6 +165,7 @@ impl Split {
         let Some((name, rest)) = path.split_first() else {
             return self.fits(value, masked, budget);
         };
+
         match value {
             Value::Object(map) => self.found_in(map, path, masked, budget),
             Value::Array(items) => {
@@ -229,6 +232,7 @@ mod tests {
             "disk": {"sda": {"size": 40, "tags": ["fast", "Boot"]}},
             "nets": [{"name": "eth0"}, {"name": "eth1"}],
         });
+
         let Value::Object(grains) = grains else { unreachable!("an object was written") };
         for (text, expect) in [
             ("os:Debian", true),
@@ -272,6 +276,7 @@ mod tests {
                 "{text}"
             );
         }
+
         for bad in ["", "os", ":", "os:", ":Debian"] {
             assert!(!GrainPattern::is_well_formed(bad), "{bad:?}");
         }

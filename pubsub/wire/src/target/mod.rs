@@ -280,6 +280,7 @@ impl Target {
         if text.len() > TARGET_BYTES_MAX {
             return Err(TargetError::Long { len: text.len() });
         }
+
         compiler.budget.spend(PARSE_STEPS * text.len() as u64)?;
         if text.trim().is_empty() {
             return Err(TargetError::Empty);
@@ -294,6 +295,7 @@ impl Target {
             TargetKind::Pillar => compiler.pillar(text, 1)?,
             TargetKind::PillarRegex => compiler.pillar_regex(text, 1)?,
         };
+
         Ok(Matcher { needs_grains: root.needs_grains(), root })
     }
 }
@@ -368,6 +370,7 @@ impl Matcher {
                 unmatched.push(id);
             }
         }
+
         Ok(unmatched)
     }
 
@@ -457,6 +460,7 @@ impl Compiler<'_> {
             }
             at += piece.chars().count();
         }
+
         if names.is_empty() { Err(TargetError::Empty) } else { Ok(Node::List(names)) }
     }
 
@@ -510,6 +514,7 @@ impl Node {
             }
             Ok(joined)
         };
+
         match self {
             Self::All(nodes) => join(nodes, false),
             Self::Any(nodes) => join(nodes, true),

@@ -37,6 +37,7 @@ impl Regex {
             ParseError::Syntax(error) => invalid(syntax_cause(error.kind())),
             ParseError::Cost(over) => over.into(),
         })?;
+
         let hir = TranslatorBuilder::new()
             .unicode(parsed.unicode)
             .utf8(parsed.unicode)
@@ -77,6 +78,7 @@ impl Regex {
                 if std::mem::replace(&mut visited_at[id.as_usize()], at) == at {
                     continue;
                 }
+
                 match nfa.state(id) {
                     State::ByteRange { trans } => {
                         following.extend(trans.matches(text, at).then_some(trans.next))
@@ -100,11 +102,14 @@ impl Regex {
                     State::Match { .. } => return Ok(true),
                 }
             }
+
             if following.is_empty() {
                 break;
             }
+
             std::mem::swap(&mut pending, &mut following);
         }
+
         Ok(false)
     }
 }

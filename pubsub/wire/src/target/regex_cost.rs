@@ -168,6 +168,7 @@ impl Survey {
                 self.visit_bracket(&op.lhs, copies) | self.visit_bracket(&op.rhs, copies)
             }
         };
+
         self.folds += u64::from(is_wide);
         is_wide
     }
@@ -177,6 +178,7 @@ impl Survey {
         self.nodes = self.nodes.saturating_add(copies);
         self.ranges += 1;
         self.sorting_steps += self.ranges;
+
         match item {
             ClassSetItem::Empty(_) => false,
             ClassSetItem::Literal(literal) => {

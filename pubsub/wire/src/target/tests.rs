@@ -39,6 +39,7 @@ fn refused(kind: TargetKind, expression: &str) -> String {
 #[test]
 fn each_kind_matches_as_in_salt() {
     use TargetKind::{Glob, Grain, List, Regex};
+
     let all = vec!["web-a", "web-b", "db-a", "db-b.example.org"];
     for (kind, expression, expect) in [
         (Glob, "*", all.clone()),
@@ -139,6 +140,7 @@ fn a_list_gives_its_names() {
 #[test]
 fn mistakes_are_named_with_their_place_and_remedy() {
     use TargetKind::{Compound, Glob, Grain, List, Regex};
+
     for (kind, expression, parts) in [
         (Glob, "", &["the target is empty", "'*'"][..]),
         (Compound, "   ", &["empty"]),
@@ -182,12 +184,14 @@ fn bounds_are_kept_to_the_byte() {
             .matcher(&mut Budget::full())
             .is_ok()
     );
+
     let deep = refused(TargetKind::Compound, &nested(TARGET_DEPTH_MAX + 1));
     assert!(deep.contains("position 65 is nested deeper than") && deep.contains("32"), "{deep}");
 
     let names =
         |count: usize| (0..count).map(|n| format!("minion{n:05}")).collect::<Vec<_>>().join(",");
     assert!(target(TargetKind::List, &names(5_000)).matcher(&mut Budget::full()).is_ok());
+
     let long = refused(TargetKind::List, &names(6_000));
     assert!(long.contains("the target has ") && long.contains("65536"), "{long}");
 
@@ -232,6 +236,7 @@ fn expressions() -> impl Strategy<Value = (String, bool)> {
         Just(("E@eb".to_owned(), false)),
         Just(("L@web-a,x".to_owned(), true)),
     ];
+
     leaf.prop_recursive(5, 24, 3, |inner| {
         prop_oneof![
             inner.clone().prop_map(|(text, value)| (format!("not ( {text} )"), !value)),

@@ -56,6 +56,7 @@ const fn point(name: &'static str, program: Program, fallible: bool) -> Point {
 /// Every fault point there is.
 pub const POINTS: [Point; 31] = {
     use Program::{Master, Minion, Supervisor};
+
     [
         point("log.append.before", Master, true),
         point("log.append.after", Master, false),
@@ -108,6 +109,7 @@ const fn same(a: &[u8], b: &[u8]) -> bool {
     if a.len() != b.len() {
         return false;
     }
+
     let mut at = 0;
     while at < a.len() {
         if a[at] != b[at] {
@@ -235,6 +237,7 @@ mod armed {
             }
             _ => return Err(refuse(format!("there is no action {action:?}"))),
         };
+
         let (number, onwards) =
             when.strip_suffix('+').map_or((when, false), |number| (number, true));
         let hit = number.parse().ok().filter(|hit| *hit > 0);
@@ -273,8 +276,10 @@ mod armed {
         }
         let Some(action) = due(place) else { return Ok(()) };
         let name = POINTS[place].name;
+
         // The test that armed it looks for this line: a fault that was not seen did not happen.
         eprintln!("fault point {name}: {action:?} at hit {hit}");
+
         match action {
             Action::Panic => panic!("the fault point {name}"),
             Action::Abort => std::process::abort(),
@@ -295,6 +300,7 @@ mod armed {
         if found.left > 0 {
             return None;
         }
+
         let action = found.fault.action;
         if !found.fault.onwards {
             armed.remove(at);
@@ -320,6 +326,7 @@ mod armed {
                     }
                 }
             }
+
             if let Some(path) = std::env::var_os("SALTERN_FAULT_SOCKET") {
                 listen(std::path::Path::new(&path));
             }
@@ -333,8 +340,10 @@ mod armed {
             take(path).into_iter().for_each(arm);
             return;
         }
+
         // A process that was killed leaves its socket behind.
         let _ = std::fs::remove_file(path);
+
         match UnixListener::bind(path) {
             Ok(listener) => {
                 drop(std::thread::spawn(move || listener.incoming().flatten().for_each(serve)))
@@ -418,6 +427,7 @@ mod armed {
                 (fault.action, fault.hit, fault.onwards),
                 (Action::Sleep(Duration::from_millis(20)), 3, true)
             );
+
             for (wrong, says) in [
                 ("log.sync.before", "there is no `=`"),
                 ("log.sync=abort", "there is no fault point \"log.sync\""),
@@ -438,6 +448,7 @@ mod armed {
             arm(parse("snapshot.rename.before=error@2").expect("a fault"));
             let failed: Vec<_> = (0..4).map(|_| pass(place).is_err()).collect();
             assert_eq!(failed, [false, true, false, false]);
+
             arm(parse("snapshot.rename.before=error@2+").expect("a fault"));
             let failed: Vec<_> = (0..4).map(|_| pass(place).is_err()).collect();
             assert_eq!(failed, [false, true, true, true]);
@@ -445,6 +456,7 @@ mod armed {
             assert!(pass(place).is_ok());
             assert!(answer("list").contains("snapshot.rename.before=9"), "{}", answer("list"));
             assert!(answer("arm nothing").contains("no `=`"));
+
             // A supervisor's fault counts those who ask for it.
             assert_eq!(answer("arm job.run.after=sleep:70@2"), "ok");
             let handed: Vec<_> = (0..3).map(|_| answer("take")).collect();

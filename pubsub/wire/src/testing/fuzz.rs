@@ -230,9 +230,11 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
             accepted: 0,
             failed: None,
         };
+
         let files = std::fs::read_dir(dir).unwrap_or_else(|error| panic!("{dir}: {error}"));
         let mut files: Vec<_> = files.flatten().map(|file| file.path()).collect();
         files.sort();
+
         for file in files {
             let bytes =
                 std::fs::read(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
@@ -246,6 +248,7 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
             );
             run.corpus.push(bytes);
         }
+
         assert!(
             !run.corpus.is_empty(),
             "{dir} holds no input; SALTERN_FUZZ_KEEP=1 makes the target write some"
@@ -273,6 +276,7 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
             "fuzz {}: {} executions, {} accepted",
             self.parser, self.executions, self.accepted
         );
+
         if let Some(Costliest { input, bytes, steps, .. }) = &self.costliest {
             println!(
                 "  the most expensive input has {} bytes: {bytes} bytes of memory, {steps} steps",
@@ -367,14 +371,17 @@ pub fn mutate(corpus: &[Vec<u8>], script: &[u8]) -> Vec<u8> {
     if kind >= 240 {
         return script.0.to_vec();
     }
+
     let at = script.below(corpus.len());
     let mut input = corpus.get(at).cloned().unwrap_or_default();
+
     // Mostly one or two changes: more of them seldom come further than the first check.
     let changes = [0, 1, 1, 1, 2, 2, 3, 6][usize::from(kind % 8)];
     for _ in 0..changes {
         change(&mut input, corpus, &mut script);
         input.truncate(INPUT_BYTES_MAX);
     }
+
     input
 }
 
@@ -465,6 +472,7 @@ mod tests {
         assert_eq!(mutate(&corpus, &[]), b"abcdef");
         assert_eq!(mutate(&corpus, &[0, 1]), b"123");
         assert_eq!(mutate(&corpus, &[255, 9, 8]), [9, 8]);
+
         let flipped = mutate(&corpus, &[1, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 1]);
         assert_eq!(flipped, [b'a', b'b', b'c' ^ 2, b'd', b'e', b'f']);
         let cut = mutate(&corpus, &[1, 0, 0, 0, 5, 2, 0, 0]);
@@ -500,9 +508,11 @@ mod tests {
         });
         run.execute(&[0]);
         assert_eq!((run.executions, run.accepted), (2, 2));
+
         let harm = catch_unwind(AssertUnwindSafe(|| run.execute(&[255, b'G', 1])));
         assert!(harm.is_err());
         assert_eq!(run.failed.as_deref(), Some(b"G\x01".as_slice()));
+
         run.failed = None;
         let refused = catch_unwind(|| {
             Run::new("test", dir, Limits::DECODER, MEASURE, |_: &[u8]| false).report()

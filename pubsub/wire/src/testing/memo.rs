@@ -24,6 +24,7 @@ impl Memo {
         if !self.known.insert(digest) {
             return;
         }
+
         self.order.push_back(digest);
         if self.order.len() > self.count_max
             && let Some(oldest) = self.order.pop_front()
@@ -95,6 +96,7 @@ mod tests {
                 other.public_key().verify("a", b"message", &signature).is_err(),
                 "another signer"
             );
+
             let theirs = other.sign("a", b"message");
             assert!(
                 one.public_key().verify("a", b"message", &theirs).is_err(),

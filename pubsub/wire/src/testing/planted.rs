@@ -191,12 +191,14 @@ mod chosen {
             assert!(ALL.iter().all(|(bug, _)| !is(*bug)), "none by itself");
             let chosen = choose(by_name("reused-node-id").ok());
             assert!(is(Planted::ReusedNodeId) && !is(Planted::VoteNotPersisted));
+
             let elsewhere = std::thread::spawn(|| is(Planted::ReusedNodeId)).join();
             assert!(!elsewhere.expect("a thread"));
             {
                 let _none = choose(None);
                 assert!(!is(Planted::ReusedNodeId));
             }
+
             assert!(is(Planted::ReusedNodeId));
             drop(chosen);
             assert!(!is(Planted::ReusedNodeId));
@@ -207,6 +209,7 @@ mod chosen {
             for (bug, known) in ALL {
                 assert_eq!((by_name(known), name(bug)), (Ok(bug), known));
             }
+
             let error = by_name("no-such-bug").expect_err("none").to_string();
             assert!(
                 error.contains("no-such-bug") && error.contains("mine-by-wall-clock"),

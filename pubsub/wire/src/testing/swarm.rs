@@ -94,6 +94,7 @@ impl Figures {
         for (master, count) in &other.masters {
             *self.masters.entry(master.clone()).or_default() += count;
         }
+
         self.ready_since_us = self.ready_since_us.max(other.ready_since_us);
         self.executed += other.executed;
         self.failed += other.failed;
@@ -176,6 +177,7 @@ impl Mark {
         if other.count == 0 {
             return;
         }
+
         self.first_us =
             if self.count == 0 { other.first_us } else { self.first_us.min(other.first_us) };
         self.last_us = self.last_us.max(other.last_us);
@@ -199,6 +201,7 @@ mod tests {
         for part in [done(0, &[]), done(2, &[7, 5]), done(1, &[9])] {
             sum.add(part);
         }
+
         assert_eq!(
             (sum.minions, sum.mark),
             (3, Some(Mark { count: 3, first_us: 5, last_us: 9, most: 0 }))

@@ -39,6 +39,7 @@ pub fn quoted(text: &str) -> String {
             _ => out.push(letter),
         }
     }
+
     out.push(quote);
     out
 }

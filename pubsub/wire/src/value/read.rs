@@ -139,6 +139,7 @@ mod tests {
                 Ok(json!({"a": [word, 1.5], word: -3}))
             );
         }
+
         let merged =
             from_yaml("a: &base {version: 3.10}\nb:\n  <<: *base\n  port: '80'\n").expect("YAML");
         assert_eq!(merged["b"], json!({"version": "3.10", "port": "80"}));
@@ -157,6 +158,7 @@ mod tests {
         ] {
             assert_eq!(from_word(word), Ok(expect), "{word}");
         }
+
         for word in
             ["", "'", "-", "yes", "[a] && [b]", "\"a\" \"b\"", "'a' 'b'", "a: b", "# no comment"]
         {

@@ -70,6 +70,7 @@ impl ForeignPack {
         if signature != *b"PACK" {
             return Err(malformed());
         }
+
         if count > OBJECTS_MAX {
             return Err(RepositoryError::Refused(format!(
                 "the push has {count} objects, and at most {OBJECTS_MAX} are taken at once: \
@@ -160,6 +161,7 @@ impl ForeignPack {
         } else {
             return Ok(());
         };
+
         Err(RepositoryError::Refused(format!(
             "the pack of {} bytes expands to more than {} MiB: push older commits first, \
              or use `saltern files push`",
@@ -204,6 +206,7 @@ fn check_delta(size: u64) -> Result<u64, RepositoryError> {
     if size <= DELTA_BYTES_MAX {
         return Ok(size);
     }
+
     Err(RepositoryError::Refused(format!(
         "the push has a delta for a file of {size} bytes, and masters take deltas up to {} MiB: \
          run `git config core.bigFileThreshold 100m` and `git repack -adf`, then push again",

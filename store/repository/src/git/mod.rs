@@ -87,6 +87,7 @@ impl GitRepository {
         if self.exists() {
             return Ok(());
         }
+
         // The directory may have been deleted under readers that still have its packs open.
         self.end_readers();
         for dir in [PACKS, HELD].map(|dir| self.path.join(dir)) {
@@ -231,6 +232,7 @@ impl GitRepository {
             .nth(1)
             .unwrap_or_default()
             .parse()?;
+
         // Git finds a pack by its index, so that comes last.
         for extension in ["pack", "idx"] {
             fs::rename(
@@ -238,6 +240,7 @@ impl GitRepository {
                 self.path.join(PACKS).join(format!("pack-{name}.{extension}")),
             )?;
         }
+
         Ok(())
     }
 
@@ -288,6 +291,7 @@ impl Repository for GitRepository {
         if !self.exists() {
             return Err(RepositoryError::Missing(id));
         }
+
         self.with_reader(|reader| {
             let info = reader.open(id)?;
             check_readable(id, info.size)?;
@@ -324,9 +328,11 @@ impl Repository for GitRepository {
         if let Some(absent) = self.missing(want)?.first() {
             return Err(RepositoryError::Missing(*absent));
         }
+
         let _packs = self.keep_packs();
         let held = self.held()?;
         let revisions = lines(want) + &excluded(have.iter().filter(|id| held.contains(id)));
+
         // `--shallow` makes deltas against `have` although revisions do not descend from each
         // other.
         let arguments = [
@@ -338,6 +344,7 @@ impl Repository for GitRepository {
             "--shallow",
             "--delta-base-offset",
         ];
+
         run(self.git(&arguments), text(&revisions), out, RepositoryError::Corrupt)
     }
 
@@ -351,6 +358,7 @@ impl Repository for GitRepository {
         if held.contains(&commit) {
             return Ok(());
         }
+
         self.walk(&format!("{commit}^{{commit}}\n{}", excluded(held.iter())), |_| {
             RepositoryError::Missing(commit)
         })?;
@@ -372,6 +380,7 @@ impl Repository for GitRepository {
             // yet.
             sync(&self.path.join(HELD))?;
         }
+
         synced.clone_from(&held);
         Ok(held)
     }
@@ -381,9 +390,11 @@ impl Repository for GitRepository {
         if !self.exists() {
             return Ok(());
         }
+
         let dir = self.path.join(PACKS);
         let held = self.held()?;
         unless_absent(fs::remove_dir_all(self.path.join(INCOMING)))?;
+
         // A released ref must not come back after a power loss without its objects.
         sync(&self.path.join(HELD))?;
         let mut git = self.git(&["pack-objects", "--quiet", "--revs", "--delta-base-offset"]);
@@ -392,6 +403,7 @@ impl Repository for GitRepository {
         run(git, text(&lines(&held)), &mut name, RepositoryError::Corrupt)?;
         sync(&dir)?;
         let kept = format!("pack-{}.", String::from_utf8_lossy(&name).trim().parse::<ObjectId>()?);
+
         // An index sorts before its pack, so none is ever left without one.
         let mut old = self.names(PACKS)?.into_iter().filter(|name| !name.starts_with(&kept));
         let removed = old.try_for_each(|name| fs::remove_file(dir.join(name)));
@@ -402,6 +414,7 @@ impl Repository for GitRepository {
     fn verify(&self) -> Result<(), RepositoryError> {
         let _packs = self.keep_packs();
         let held = self.held()?;
+
         // Not `git fsck`, which also objects to the content of files such as .gitmodules.
         for stem in self.names(PACKS)?.iter().filter_map(|name| name.strip_suffix(".idx")) {
             let mut git = self.git(&["index-pack", "--verify"]);
@@ -413,10 +426,12 @@ impl Repository for GitRepository {
 
     fn reset(&self) -> Result<(), RepositoryError> {
         let _alone = self.packs.write();
+
         // Refs first: a crash in the middle leaves no claim to what is gone.
         if unless_absent(fs::remove_dir_all(self.path.join("refs")))?.is_some() {
             sync(&self.path)?;
         }
+
         unless_absent(fs::remove_dir_all(&self.path))?;
         self.end_readers();
         Ok(())

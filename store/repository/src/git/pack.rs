@@ -20,6 +20,7 @@ pub(super) fn write(
     let mut stream = BufReader::with_capacity(BUFFER_BYTES, stream);
     let mut pack = Checksummed { out, checksum: Sha1::new() };
     pack.write_all(&[*b"PACK", 2u32.to_be_bytes(), count.to_be_bytes()].concat())?;
+
     for _ in 0..count {
         let info = read_header(&mut stream)?;
         pack.write_all(&entry_header(info))?;
@@ -34,6 +35,7 @@ pub(super) fn write(
         }
         encoder.finish()?;
     }
+
     Ok(pack.out.write_all(&pack.checksum.finalize())?)
 }
 
@@ -52,6 +54,7 @@ fn entry_header(info: Info) -> Vec<u8> {
         header.push(byte | 0x80);
         (byte, rest) = ((rest & 0x7f) as u8, rest >> 7);
     }
+
     header.push(byte);
     header
 }

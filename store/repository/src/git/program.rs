@@ -229,11 +229,13 @@ impl Process {
         if status.success() {
             return Ok(());
         }
+
         let complaint =
             self.complaint.take().and_then(|thread| thread.join().ok()).unwrap_or_default();
         if status.code() == Some(EXIT_NOT_FOUND) {
             return Err(cannot_start(complaint));
         }
+
         let lower = complaint.to_lowercase();
         if !matches!(status.code(), Some(1 | 128))
             || MACHINE_FAULTS.iter().any(|words| lower.contains(words))
@@ -242,6 +244,7 @@ impl Process {
                 "git failed on this master ({status}): {complaint}"
             )));
         }
+
         Err(blame(complaint))
     }
 }
@@ -281,7 +284,9 @@ pub(super) fn run(
     if let Err(refused @ RepositoryError::Refused(_)) = fed {
         return Err(refused);
     }
+
     io::copy(&mut output, out)?;
+
     // Git's reason for ending says more than the broken pipe that follows.
     process.finish(blame).and(fed)
 }

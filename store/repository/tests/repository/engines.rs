@@ -33,6 +33,7 @@ fn an_unused_repository_leaves_nothing_on_disk() {
 #[test]
 fn git_itself_finds_nothing_wrong_with_our_objects() {
     let (repository, _dir) = git();
+
     // Git sorts the directory `a` between `a.b` and `a0`.
     repository
         .hold(layer_of(&repository, &[("a/x", ""), ("a.b", "1"), ("a0", "2"), ("ä", "3")]))

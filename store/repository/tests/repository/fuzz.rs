@@ -14,6 +14,7 @@ fn fuzz_git_objects() {
         Commit { tree: id, parents: vec![id], subject: "a".into() }.to_object().content
     );
     keep!("git_objects", "modes", Modes([("ssh/key".into(), 0o600)].into()).to_object().content);
+
     fuzz!("git_objects", |bytes| {
         let tree = Tree::parse(bytes).inspect(|tree| {
             assert_eq!(Tree::parse(&tree.to_object().content).as_ref(), Ok(tree));

@@ -134,6 +134,7 @@ fn a_directory_that_is_swapped_with_a_link_never_leaks_names_or_content() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             use rustix::fs::{CWD, RenameFlags, renameat_with};
+
             while !is_over.load(Ordering::Relaxed) {
                 renameat_with(
                     CWD,
@@ -145,6 +146,7 @@ fn a_directory_that_is_swapped_with_a_link_never_leaks_names_or_content() {
                 .expect("swapped");
             }
         });
+
         for _ in 0..3_000 {
             let Ok(scan) = dir.scan() else { continue };
             seen.extend_from_slice(format!("{scan:?}").as_bytes());
@@ -152,6 +154,7 @@ fn a_directory_that_is_swapped_with_a_link_never_leaks_names_or_content() {
             // A refusal is fine. What was written until then counts.
             let _ = dir.write_objects(&hashed, &hashed.ids(), &mut seen);
         }
+
         is_over.store(true, Ordering::Relaxed);
     });
 

@@ -57,6 +57,7 @@ fn a_pack_brings_only_what_is_lacking(here: &Shared, there: &Shared) {
         there.hold(commit).expect("held");
         assert_eq!(content(there, commit), content(here, commit));
     }
+
     assert_eq!((there.held(), there.verify()), (Ok([old, new].into()), Ok(())));
 }
 
@@ -87,6 +88,7 @@ fn a_clean_up_keeps_exactly_what_is_held(here: &Shared, _: &Shared) {
     assert_eq!(here.missing(&[a, b, released, loose]), Ok(vec![released, loose]));
     assert_eq!(content(here, revision), ["a=a", "b=b"]);
     assert!(here.size_bytes().expect("a size") < before);
+
     here.release(revision).and(here.collect()).and(here.verify()).expect("emptied");
     here.hold(layer_of(here, &[("a", "a")])).and(here.reset()).expect("thrown away");
     assert_eq!((here.held(), here.read(a)), (Ok([].into()), Err(RepositoryError::Missing(a))));
@@ -143,6 +145,7 @@ fn crafted_trees_are_refused(here: &Shared, _: &Shared) {
     {
         refused(check(nested(&[name.into()], 1)), words);
     }
+
     refused(
         check(dir(&["link".into()], Entry { kind: EntryKind::Link, ..file })),
         "link: a file is malformed",
@@ -171,6 +174,7 @@ fn what_is_read_behind_links_is_charged_to_the_walk(here: &Shared, _: &Shared) {
             Entry { kind: EntryKind::Link, id: blob(format!("../{name}/absent")) },
         );
     }
+
     top.entries.insert("served".into(), dir(served));
     let commit = store(
         here,

@@ -55,6 +55,7 @@ impl MemoryEngine {
         let mut disk = self.disk.lock();
         disk.boot += 1;
         disk.refusing = None;
+
         for instance in disk.instances.values_mut() {
             let unsynced = std::mem::take(&mut instance.unsynced);
             instance.visible = instance.durable.clone();
@@ -68,6 +69,7 @@ impl MemoryEngine {
             instance.persist();
             instance.open = false;
         }
+
         disk.files.retain(|_, file| {
             let appended = match &file.durable {
                 Some(bytes) if file.bytes.starts_with(bytes) => file.bytes.len() - bytes.len(),
@@ -80,9 +82,11 @@ impl MemoryEngine {
                 None if kept == 0 => return false,
                 Some(_) | None => file.bytes.truncate(file.bytes.len() - appended + kept),
             }
+
             file.durable = Some(file.bytes.clone());
             true
         });
+
         for (path, before) in std::mem::take(&mut disk.unsynced_names).into_iter().rev() {
             match before {
                 Some(file) => drop(disk.files.insert(path, file)),
@@ -121,6 +125,7 @@ impl MemoryEngine {
             durable: from.durable.clone(),
             ..Instance::default()
         };
+
         let file = |from: &File| {
             from.durable.clone().map(|bytes| File { durable: Some(bytes.clone()), bytes })
         };
@@ -136,6 +141,7 @@ impl MemoryEngine {
             dirs: disk.dirs.clone(),
             ..Disk::default()
         };
+
         Self { disk: Arc::new(Mutex::new(copy)), hung: Arc::default() }
     }
 
@@ -190,6 +196,7 @@ mod tests {
             for row in 3..=5 {
                 put(kv.as_ref(), row).expect("written");
             }
+
             engine.append_file(&dir.join("piece"), b"abc").expect("appended");
             engine.crash_torn(&mut |_| kept);
             let again = engine.open_log(&dir).expect("opens");
@@ -197,6 +204,7 @@ mod tests {
                 held(again.as_ref()),
                 (1..=2 + u8::try_from(kept).expect("few")).collect::<Vec<_>>()
             );
+
             let piece = engine.read_file(&dir.join("piece"), 0, 9).unwrap_or_default();
             assert_eq!(piece, b"abc"[..kept], "bytes of a file, too");
         }
@@ -210,6 +218,7 @@ mod tests {
         engine.crash();
         assert!(engine.rot(&dir, 1) && !engine.rot(&dir, 4), "there is no fifth entry");
         assert!(matches!(engine.open_log(&dir).err(), Some(StoreError::Corrupt { .. })));
+
         let _bug = saltern_wire::testing::planted::choose(Some(
             saltern_wire::testing::planted::Planted::DefaultWalRecovery,
         ));
@@ -224,6 +233,7 @@ mod tests {
         engine.fail_writes(io::ErrorKind::StorageFull);
         assert!(matches!(put(kv.as_ref(), 2), Err(StoreError::Full { .. })));
         assert!(matches!(kv.sync(), Err(StoreError::Full { .. })));
+
         engine.crash();
         let _ = dir.clone();
         let again = engine.open_log(&dir).expect("opens");

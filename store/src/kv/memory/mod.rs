@@ -94,6 +94,7 @@ impl MemoryEngine {
     fn open(&self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError> {
         let mut disk = self.disk.lock();
         let boot = disk.boot;
+
         if !disk.instances.contains_key(dir) {
             let visible = match disk.files.get(&dir.join(DUMP)) {
                 Some(dump) => undump(dir, &dump.bytes)?,
@@ -104,12 +105,14 @@ impl MemoryEngine {
                 Instance { durable: visible.clone(), visible, ..Instance::default() },
             );
         }
+
         let Some(instance) = disk.instances.get_mut(dir) else {
             return Err(absent("opening", dir));
         };
         if instance.open {
             return Err(StoreError::Locked { path: dir.into() });
         }
+
         if let Some(rotten) = instance.rotten.clone() {
             if !planted::is(Planted::DefaultWalRecovery) {
                 return Err(StoreError::corrupt(
@@ -117,10 +120,12 @@ impl MemoryEngine {
                     "a row has a wrong checksum",
                 ));
             }
+
             instance.rotten = None;
             instance.apply(Op::DeleteRange(Table::Log, rotten, vec![u8::MAX]));
             instance.persist();
         }
+
         instance.open = true;
         Ok(Arc::new(MemoryKv {
             disk: self.disk.clone(),
@@ -170,6 +175,7 @@ fn undump(dir: &Path, mut bytes: &[u8]) -> Result<Rows, StoreError> {
             "it ends in the middle of a row",
         )
     };
+
     let mut field = || -> Result<Option<Vec<u8>>, StoreError> {
         let Some((len, rest)) = bytes.split_first_chunk::<8>() else {
             return if bytes.is_empty() { Ok(None) } else { Err(torn()) };
@@ -179,6 +185,7 @@ fn undump(dir: &Path, mut bytes: &[u8]) -> Result<Rows, StoreError> {
         bytes = rest;
         Ok(Some(value.to_vec()))
     };
+
     let mut rows = Rows::new();
     while let Some(name) = field()? {
         let key = field()?.ok_or_else(torn)?;
@@ -189,6 +196,7 @@ fn undump(dir: &Path, mut bytes: &[u8]) -> Result<Rows, StoreError> {
             .ok_or_else(torn)?;
         rows.insert((*table, key), value);
     }
+
     Ok(rows)
 }
 
@@ -207,6 +215,7 @@ impl Instance {
                 if start >= end {
                     return;
                 }
+
                 let gone: Vec<_> = self
                     .visible
                     .range((table, start)..(table, end))
@@ -252,12 +261,14 @@ impl Instance {
             (Direction::Backward, Some(key)) => high = Bound::Excluded((table, key.to_vec())),
             (Direction::Forward | Direction::Backward, None) => {}
         }
+
         if let (Bound::Included(start) | Bound::Excluded(start), Bound::Excluded(end)) =
             (&low, &high)
             && start >= end
         {
             return Vec::new();
         }
+
         let rows = self.visible.range((low, high));
         let copy = |((_, key), value): (&(Table, Vec<u8>), &Vec<u8>)| (key.clone(), value.clone());
         match direction {
@@ -426,6 +437,7 @@ fn visit_pages(
                 return Ok(());
             }
         }
+
         if rows.len() < VISIT_ROWS {
             return Ok(());
         }
@@ -570,6 +582,7 @@ impl Engine for MemoryEngine {
         if let Some(kind) = disk.refusing {
             return Err(refused("writing a file", path, kind));
         }
+
         let before = disk.files.insert(path.into(), file);
         if planted::is(Planted::RenameWithoutDirsync) {
             disk.unsynced_names.push((path.into(), before));
@@ -625,9 +638,11 @@ impl Engine for MemoryEngine {
                 disk.files.insert(renamed, file);
             }
         }
+
         if disk.dirs.remove(from) {
             disk.dirs.insert(to.into());
         }
+
         Ok(())
     }
 

@@ -10,6 +10,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let (Some(schedule), Some(cluster)) = (&api.schedule, api.consensus.tables().cluster()) else {
         return;
     };
+
     let status = schedule.status(cluster);
     if let Some(age) = status.age_seconds {
         let help = "Time since the newest scheduled backup was finished";
@@ -20,6 +21,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
             seconds(Duration::from_secs(age)),
         );
     }
+
     let (made, failed) = schedule.outcomes();
     counter(registry, "backups_created", "Scheduled backups that were made since the start", made);
     counter(registry, "backups_failed", "Scheduled backups that failed since the start", failed);

@@ -24,17 +24,20 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         fetched.get_or_create(&label).inc_by(figures.fetched_bytes);
         resets.get_or_create(&label).inc_by(figures.resets);
     }
+
     registry.register("files_revisions", "Usable revisions, of all environments", usable);
     registry.register(
         "files_revisions_missing",
         "Usable revisions that this master does not hold",
         lacking,
     );
+
     registry.register_with_unit(
         "files_fetched",
         "Packs that came from other masters",
         Unit::Bytes,
         fetched,
     );
+
     registry.register("files_resets", "Repositories that were thrown away as corrupt", resets);
 }

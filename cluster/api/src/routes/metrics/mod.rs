@@ -69,6 +69,7 @@ impl Metrics {
             500..=599 => "5xx",
             _ => "other",
         };
+
         self.requests.get_or_create(&Class { class }).inc();
         self.request_seconds.observe(took.as_secs_f64());
     }
@@ -81,12 +82,14 @@ impl Metrics {
             "Requests of the API that were answered",
             self.requests.clone(),
         );
+
         registry.register_with_unit(
             "api_request_duration",
             "Time until a request of the API was answered",
             Unit::Seconds,
             self.request_seconds.clone(),
         );
+
         raft(&mut registry, api);
         fleet(&mut registry, api);
         room(&mut registry, api);
@@ -94,12 +97,14 @@ impl Metrics {
         pressure::register(&mut registry, api);
         backup::register(&mut registry, api);
         files::register(&mut registry, api);
+
         counter(
             &mut registry,
             "pillar_renderings",
             "Pillars that were not found in the cache",
             api.pillar.renderings(),
         );
+
         moves::register(&mut registry, api);
         traffic::register(&mut registry, api);
         process(&mut registry);
@@ -120,12 +125,14 @@ fn raft(registry: &mut Registry, api: &Api) {
         "1 while this master has heard a majority within its lease",
         contact,
     );
+
     count(
         registry,
         "quorum_fresh",
         "1 while this master hears a majority and is known to have caught up since it does",
         u64::from(quorum.fresh),
     );
+
     let stale = quorum.stale_ms.unwrap_or(0);
     let help = "Time since the last contact to a majority, 0 while that is fresh";
     registry.register_with_unit(
@@ -134,22 +141,26 @@ fn raft(registry: &mut Registry, api: &Api) {
         Unit::Seconds,
         seconds(Duration::from_millis(stale)),
     );
+
     let leads = quorum.leader == Some(api.consensus.id());
     count(registry, "raft_leader", "1 while this master leads", u64::from(leads));
     count(registry, "raft_term", "Raft term", quorum.term);
     count(registry, "raft_last_log_index", "Newest entry in this master's log", status.last_log);
+
     count(
         registry,
         "raft_applied_index",
         "Newest entry that this master has applied",
         status.applied,
     );
+
     count(
         registry,
         "feature_level",
         "What every voter is known to understand",
         u64::from(api.consensus.tables().level()),
     );
+
     let checked = api.consensus.tables().checks().last().map_or(0, |check| check.index);
     count(
         registry,
@@ -157,17 +168,20 @@ fn raft(registry: &mut Registry, api: &Api) {
         "Newest entry at which the states of masters are compared",
         checked,
     );
+
     let help = "Newest entry at which states of masters differ and no majority tells which is \
                 right; 0 for none";
     count(registry, "state_divergence_index", help, api.consensus.split());
     let voters = status.members.iter().filter(|member| member.voter).count();
     count(registry, "raft_voters", "Masters that vote", voters as u64);
+
     count(
         registry,
         "raft_learners",
         "Masters that follow without a vote",
         (status.members.len() - voters) as u64,
     );
+
     let help = "How many more voting masters may die before writes stop, as this master sees it";
     count(
         registry,
@@ -175,6 +189,7 @@ fn raft(registry: &mut Registry, api: &Api) {
         help,
         u64::from(crate::routes::cluster::failure_tolerance(&status)),
     );
+
     let master_list = api.master_list();
     let reachable: Family<Peer, Gauge> = Family::default();
     let round_trip: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();
@@ -186,6 +201,7 @@ fn raft(registry: &mut Registry, api: &Api) {
             round_trip.get_or_create(&label).set(Duration::from_micros(micros).as_secs_f64());
         }
     }
+
     registry.register("peer_reachable", "1 while the master answers this one's probes", reachable);
     registry.register_with_unit(
         "peer_round_trip",
@@ -199,14 +215,17 @@ fn raft(registry: &mut Registry, api: &Api) {
 fn fleet(registry: &mut Registry, api: &Api) {
     let counts = api.consensus.tables().counts();
     count(registry, "minions_accepted", "Minions whose key is accepted", counts.accepted);
+
     count(
         registry,
         "minions_cloned",
         "Minions under whose key two agents worked",
         api.consensus.tables().count_cloned(),
     );
+
     count(registry, "keys_pending", "Keys that wait for an operator", counts.pending);
     count(registry, "jobs_open", "Jobs that a minion owes an answer for", counts.open_jobs);
+
     let connected = api.presence.all().len() as u64;
     count(
         registry,
@@ -214,8 +233,10 @@ fn fleet(registry: &mut Registry, api: &Api) {
         "Minions with a session on a master that answers",
         connected,
     );
+
     let own = api.presence.sessions_of(api.consensus.id()).unwrap_or(0);
     count(registry, "sessions", "Accepted minions with a session on this master", own);
+
     let coverage = api.presence.coverage();
     count(
         registry,
@@ -223,6 +244,7 @@ fn fleet(registry: &mut Registry, api: &Api) {
         "Masters whose sessions are known now",
         u64::from(coverage.heard),
     );
+
     count(
         registry,
         "presence_masters",
@@ -242,15 +264,18 @@ fn room(registry: &mut Registry, api: &Api) {
         bytes.clone(),
         gauge(room.free_bytes),
     );
+
     registry.register_with_unit(
         "disk_reserve",
         "To be kept free there",
         bytes,
         gauge(room.reserve_bytes),
     );
+
     let help = "0 while there is room; 1 no returns, 2 no jobs, 3 key revocations only, \
                 4 nothing is taken";
     count(registry, "disk_level", help, room.level() as u64);
+
     counter(
         registry,
         "disk_rejections",
@@ -264,6 +289,7 @@ fn process(registry: &mut Registry) {
     let version: Family<Version, Gauge> = Family::default();
     version.get_or_create(&Version { version: env!("CARGO_PKG_VERSION") }).set(1);
     registry.register("build_info", "Always 1; the label says which build this is", version);
+
     if let Ok(memory) = Process::myself().and_then(|process| process.statm()) {
         let gauge = gauge(memory.resident.saturating_mul(procfs::page_size()));
         registry.register_with_unit(
@@ -273,6 +299,7 @@ fn process(registry: &mut Registry) {
             gauge,
         );
     }
+
     if let Ok(descriptors) = std::fs::read_dir("/proc/self/fd") {
         count(
             registry,

@@ -24,6 +24,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     for (reason, count) in moves.counts() {
         came.get_or_create(&Came { reason: reason.name() }).inc_by(count);
     }
+
     registry.register(
         "minion_moves",
         "Minions that came here from another master, by reason",

@@ -48,6 +48,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
             .get_or_create(&RejectionLabels { reason: reason.name() })
             .inc_by(rejections.refused(reason));
     }
+
     registry.register(
         "rejections",
         "What was refused, by reason; a session that is read more slowly counts as well",
@@ -57,6 +58,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     for queue in Queue::ALL {
         expired.get_or_create(&Waited { queue: queue.name() }).inc_by(rejections.expired(queue));
     }
+
     registry.register(
         "expired",
         "Work that was dropped because its caller stopped waiting, by queue",
@@ -64,12 +66,14 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     );
     let (published, failed) = rejections.frames();
     counter(registry, "fanout_frames", "Frames that were handed to the fan-out", published);
+
     counter(
         registry,
         "fanout_frames_failed",
         "Frames that could not be handed to the fan-out",
         failed,
     );
+
     let counts = api.sessions.roster().counts();
     count(
         registry,
@@ -77,6 +81,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         "Sessions on this master, accepted or not",
         counts.attached,
     );
+
     let strangers = counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
     count(
         registry,
@@ -84,6 +89,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         "Sessions of minions that are not accepted (yet)",
         strangers,
     );
+
     queue(registry, api);
     let held = gauge(cast::saturating::<u64>(api.sessions.inbox().held_bytes()));
     registry.register_with_unit(
@@ -92,6 +98,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         Unit::Bytes,
         held,
     );
+
     let (given, waiting) = api.sessions.credit().figures();
     let help = "What minions were given to send of their outboxes and the log has not taken yet";
     registry.register_with_unit("credit_granted", help, Unit::Bytes, gauge(given));
@@ -102,17 +109,20 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     for (lane, taken) in [("control", control), ("bulk", bulk)] {
         proposals.get_or_create(&Lane { lane }).set(cast::saturating::<i64>(taken));
     }
+
     registry.register(
         "proposals_in_flight",
         "Proposals under way at this master while it leads, by lane",
         proposals,
     );
     databases(registry, api);
+
     if let Some(proxy) = &api.proxy {
         let events: Family<Event, Counter> = Family::default();
         for (event, value) in proxy.counters.snapshot() {
             events.get_or_create(&Event { event }).inc_by(value);
         }
+
         registry.register(
             "zmtp_proxy_events",
             "What the ZMTP proxy did with connections of minions, by event",
@@ -135,6 +145,7 @@ fn queue(registry: &mut Registry, api: &Api) {
     registry.register_with_unit("reconnect_window", help, Unit::Seconds, window);
     let help = "Slots for attaching that are given and not yet taken";
     count(registry, "attach_slots_waiting", help, cast::saturating::<u64>(queue.waiting));
+
     let slots: Family<Event, Counter> = Family::default();
     let counts = queue.counts;
     for (event, value) in [
@@ -146,6 +157,7 @@ fn queue(registry: &mut Registry, api: &Api) {
     ] {
         slots.get_or_create(&Event { event }).inc_by(value);
     }
+
     let help = "Those who wanted to attach: entered at once, slots given, taken and expired, \
                 sent away without a slot";
     registry.register("attach_slots", help, slots);
@@ -163,6 +175,7 @@ fn databases(registry: &mut Registry, api: &Api) {
         set(&unflushed, pressure.unflushed_bytes);
         set(&owed, pressure.owed_bytes);
     }
+
     let help = "1 while writes to the database wait until it has caught up: \
                 returns are refused until then";
     registry.register("write_stopped", help, stopped);

@@ -21,10 +21,12 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         half.get_or_create(&label).set(Duration::from_micros(way.p50_us).as_secs_f64());
         most.get_or_create(&label).set(Duration::from_micros(way.p99_us).as_secs_f64());
     }
+
     let help = "Round trip that half of the probes of the last minutes did not exceed";
     registry.register_with_unit("peer_round_trip_p50", help, Unit::Seconds, half);
     let help = "Round trip that ninety-nine of a hundred probes of the last minutes did not exceed";
     registry.register_with_unit("peer_round_trip_p99", help, Unit::Seconds, most);
+
     let timing = duty::status(&api.consensus, &master_list);
     let heartbeat = seconds(Duration::from_millis(api.consensus.timing().heartbeat_ms));
     registry.register_with_unit(
@@ -33,6 +35,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         Unit::Seconds,
         heartbeat,
     );
+
     let help = "1 while a round trip between voters is longer than the cluster's profile bears";
     count(registry, "profile_latency_exceeded", help, u64::from(timing.latency_warning.is_some()));
     let help = "Masters that run with another timing than the cluster's profile";

@@ -16,6 +16,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         Unit::Seconds,
         seconds(metered.heartbeat_longest),
     );
+
     let limit = std::time::Duration::from_millis(group.config().heartbeat_ms) * 3 / 4;
     let help = "Within how long a heartbeat has to be answered: three quarters of its interval";
     registry.register_with_unit("heartbeat_limit", help, Unit::Seconds, seconds(limit));
@@ -27,6 +28,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     counter(registry, "snapshot_received_bytes", help, metered.snapshot_received_bytes);
     let help = "Bytes of announced snapshots that were here already and did not travel again";
     counter(registry, "snapshot_reused_bytes", help, metered.snapshot_kept_bytes);
+
     let bytes = || Unit::Bytes;
     registry.register_with_unit(
         "raft_log",
@@ -34,6 +36,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         bytes(),
         gauge(group.log_bytes()),
     );
+
     let machine = group.machine();
     registry.register_with_unit(
         "snapshots",
@@ -41,6 +44,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         bytes(),
         gauge(machine.snapshots().bytes()),
     );
+
     // One that cannot be asked is on its way to its end.
     if let Ok(state) = machine.tables().disk_bytes() {
         registry.register_with_unit(
@@ -50,6 +54,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
             gauge(state),
         );
     }
+
     let index = machine.snapshots().current().map_or(0, |snapshot| snapshot.manifest.applied);
     count(registry, "snapshot_index", "Newest entry in the newest snapshot", index);
 }

@@ -63,6 +63,7 @@ pub async fn finish_here(
     let Some(nonces) = consensus.signer().take_nonces(asker, finish.number) else {
         return Err(CaError::Rejected("no such signature was begun here".into()));
     };
+
     consensus.confirm(CONFIRM_WITHIN).await?;
     let message = finish.wanted.message(consensus.tables())?;
     let custody = custody(consensus)?;
@@ -84,6 +85,7 @@ pub async fn sign(consensus: &Consensus, wanted: &Signable) -> Result<Signature,
             Ok(_) => None,
             Err(error) => Some(error.to_string()),
         };
+
         if cause.is_none() {
             let message = wanted.message(consensus.tables())?;
             let custody = custody(consensus)?;
@@ -93,9 +95,11 @@ pub async fn sign(consensus: &Consensus, wanted: &Signable) -> Result<Signature,
                 Err(failed) => cause = Some(failed),
             }
         }
+
         if let Some(cause) = cause.filter(|_| consensus.clock().monotonic() >= deadline) {
             return Err(Unsigned(cause));
         }
+
         tokio::time::sleep(AGAIN_AFTER).await;
     }
 }
@@ -133,6 +137,7 @@ impl Coordinator<'_> {
             };
             self.rounds.finish(*signer, finish)
         });
+
         let answers = futures::future::join_all(asked).await;
         let mut parts = BTreeMap::new();
         let mut failed = Vec::new();
@@ -145,15 +150,18 @@ impl Coordinator<'_> {
                 }
             }
         }
+
         if !failed.is_empty() {
             return Err(failed.join("; "));
         }
+
         let signed =
             Ceremony { key, holders, commitments: &commitments, message }.aggregate(&parts);
         if let Err(error @ ThresholdError::WrongPart(signer)) = &signed {
             tracing::warn!(%error, "asking other signers");
             *self.failures.entry(*signer).or_default() += 1;
         }
+
         signed.map_err(|error| error.to_string())
     }
 
@@ -172,10 +180,12 @@ impl Coordinator<'_> {
                 Ok(_) => failed.push(format!("master {holder}: its commitment is malformed")),
                 Err(cause) => failed.push(format!("master {holder}: {cause}")),
             }
+
             if began.len() == threshold {
                 return Ok(began);
             }
         }
+
         let answer = began.len();
         let held = holders.shares.len();
         let why = failed.join("; ");
@@ -206,6 +216,7 @@ impl Rounds for Consensus {
         if signer == self.id() {
             return finish_here(self, signer, &finish).await.map_err(|error| error.to_string());
         }
+
         let request = Request::FinishSignature(Box::new(finish));
         match self.mesh().ask(signer, Channel::Work, &request, ASK_WITHIN).await {
             Ok(Response::SignaturePart(part)) => Ok(part),

@@ -46,6 +46,7 @@ impl Rounds for Three {
         let (nonces, mut commitment) =
             commit(&self.shares[&holder], &SystemEntropy).expect("a share");
         self.nonces.lock().insert(holder, nonces);
+
         if holder != FAULTY {
             tokio::time::sleep(Duration::from_millis(100)).await;
         } else if self.fault == Fault::MalformedCommitment {
@@ -60,8 +61,10 @@ impl Rounds for Three {
         if signer == FAULTY && self.fault == Fault::Refuses {
             return Err("no".into());
         }
+
         let message = if signer == FAULTY { b"another".as_slice() } else { MESSAGE };
         let nonces = self.nonces.lock().remove(&signer).expect("begun");
+
         let ceremony = Ceremony {
             key: &self.key,
             holders: &self.holders,
@@ -88,6 +91,7 @@ async fn a_faulty_signer_that_answers_first_spoils_one_attempt_at_most() {
             first,
             "{fault:?}"
         );
+
         let signature = coordinator
             .attempt(&three.key, &three.holders, MESSAGE)
             .await

@@ -288,6 +288,7 @@ impl Table {
             // Its seats stay as they were; the whole list that now follows corrects them.
             return (Heard::Gap, change);
         }
+
         peer.last = Some((update.boot, update.sequence));
         let mut left = update.departed;
         if update.whole {
@@ -302,6 +303,7 @@ impl Table {
                 }),
             );
         }
+
         for seat in update.attached {
             let minion = seat.minion.clone();
             let before = self.holder(&minion);
@@ -309,15 +311,18 @@ impl Table {
             if let Some(peer) = self.peers.get_mut(&from) {
                 peer.seats.insert(minion.clone(), seat);
             }
+
             let after = self.holder(&minion);
             change.note(minion, before, after);
         }
+
         for Departure { minion, at } in left {
             let before = self.holder(&minion);
             if self.peers.get_mut(&from).is_some_and(|peer| peer.seats.remove(&minion).is_some()) {
                 self.leave(before, from, &minion, at, &mut change);
             }
         }
+
         (Heard::Taken, change)
     }
 
@@ -341,6 +346,7 @@ impl Table {
             let at = gone.get(minion).map(|(_, at)| *at).unwrap_or_default();
             Departure { minion: minion.clone(), at }
         });
+
         let departed = departed.collect();
         let room = self.room;
         let congestion_refusal = self.congestion_refusal.clone();
@@ -396,6 +402,7 @@ impl Table {
             peer.last = None;
             left.extend(peer.seats.keys().map(|minion| (*id, minion.clone())));
         }
+
         for (master, minion) in left {
             let before = self.holder(&minion);
             if let Some(peer) = self.peers.get_mut(&master) {
@@ -403,6 +410,7 @@ impl Table {
             }
             self.leave(before, master, &minion, at, &mut change);
         }
+
         change
     }
 
@@ -424,9 +432,11 @@ impl Table {
             congestion_refusal: seat.agent.congestion_refusal.clone(),
             progress: seat.agent.progress.clone(),
         };
+
         if let Some(seat) = self.seats.get(minion) {
             return at(Presentness::Connected, self.own, seat);
         }
+
         let seated = self
             .peers
             .iter()
@@ -439,6 +449,7 @@ impl Table {
         if let Some((id, _, seat)) = seated.max_by_key(newest) {
             return at(Presentness::Unknown, id, seat);
         }
+
         // Attached to no master that was heard: it may be at one that was not, for as long as that
         // one counts.
         let hidden =

@@ -53,6 +53,7 @@ fn tell(from: &mut Table, to: &mut Table, now: Duration) -> Change {
     let update = from.poll_update(to.own).expect("a peer");
     let (heard, mut change) = to.handle_update(from.own, update, now);
     from.handle_heard(to.own, Some(heard));
+
     if heard == Heard::Gap {
         let update = from.poll_update(to.own).expect("a peer");
         assert!(update.whole, "a gap is repaired by a whole list");
@@ -81,6 +82,7 @@ fn who_comes_and_goes_at_one_master_is_known_at_the_other() {
     assert_eq!(new(&one.attach(seat("a", 5))).len(), 1);
     check(&two, "a", SECOND, (Unknown, None, None));
     assert_eq!(new(&tell(&mut one, &mut two, SECOND)), BTreeSet::from([minion("a")]));
+
     check(&two, "a", SECOND, (Connected, Some(1), Some(5)));
     assert_eq!(two.coverage(SECOND), Coverage { heard: 2, all: 2 });
     one.attach(seat("b", 6));
@@ -90,12 +92,14 @@ fn who_comes_and_goes_at_one_master_is_known_at_the_other() {
         !update.whole && update.attached.len() == 1 && update.departed.len() == 1,
         "only what changed: {update:?}"
     );
+
     let (heard, change) = two.handle_update(MasterId(1), update, SECOND);
     one.handle_heard(MasterId(2), Some(heard));
     assert_eq!(
         (new(&change), lost(&change)),
         (BTreeSet::from([minion("b")]), BTreeSet::from([minion("a")]))
     );
+
     check(&two, "a", SECOND, (Disconnected, Some(1), Some(7)));
     assert_eq!(two.connected(SECOND), BTreeSet::from([minion("b")]));
 }
@@ -106,10 +110,12 @@ fn a_lost_message_is_noticed_and_repaired() {
     one.attach(seat("a", 1));
     tell(&mut one, &mut two, SECOND);
     one.detach(&minion("a"), at(2));
+
     // Sent, and it never arrives: the sender does not know, so the next one is whole.
     one.poll_update(MasterId(2)).expect("a peer");
     one.handle_heard(MasterId(2), None);
     assert_eq!(lost(&tell(&mut one, &mut two, SECOND)), BTreeSet::from([minion("a")]));
+
     // Lost while the sender believes that it arrived: the receiver sees the gap.
     one.attach(seat("b", 3));
     one.poll_update(MasterId(2)).expect("a peer");
@@ -130,6 +136,7 @@ fn a_restarted_master_replaces_what_it_said_before() {
         (new(&change), lost(&change)),
         (BTreeSet::from([minion("b")]), BTreeSet::from([minion("a")]))
     );
+
     // A receiver that restarted asks for everything, too.
     let mut fresh = Table::new(MasterId(2), 21);
     fresh.set_peers(&BTreeSet::from([MasterId(1), MasterId(2)]), Duration::ZERO);
@@ -148,18 +155,22 @@ fn a_silent_masters_minions_are_unknown_then_gone_unless_they_turn_up_elsewhere(
     check(&two, "a", silent, (Unknown, Some(1), Some(1)));
     check(&two, "stranger", silent, (Unknown, None, None));
     assert_eq!(two.coverage(silent), Coverage { heard: 1, all: 2 });
+
     let change = two.attach(seat("b", 8));
     assert_eq!(
         (new(&change), moved(&change)),
         (BTreeSet::new(), vec![(minion("b"), 1, 2)]),
         "it moved, which is no arrival"
     );
+
     check(&two, "b", silent, (Connected, Some(2), Some(8)));
     assert!(two.poll_lost(silent, at(9)).is_empty());
     let long = SECOND + LOST_AFTER;
     assert_eq!(lost(&two.poll_lost(long, at(31))), BTreeSet::from([minion("a")]));
+
     check(&two, "a", long, (Disconnected, Some(1), Some(31)));
     check(&two, "stranger", long, (Disconnected, None, None));
+
     // It was only cut off: what it says next is a delta, which is refused, and then everything.
     assert_eq!(new(&tell(&mut one, &mut two, long)), BTreeSet::from([minion("a")]));
 }
@@ -197,6 +208,7 @@ fn what_changes_within_a_moment_is_one_change() {
         steps.into_iter().for_each(|(name, from, to)| change.note(minion(name), from, to));
         all.amend(change);
     }
+
     assert_eq!(
         all.new().collect::<Vec<_>>(),
         [(&minion("b"), MasterId(2))],
@@ -211,6 +223,7 @@ fn a_minion_that_moves_is_never_away_and_moves_once_at_every_master() {
     let [mut one, mut two] = tables();
     one.attach(seat("a", 1));
     tell(&mut one, &mut two, SECOND);
+
     // It reaches the other master before it leaves the first.
     assert_eq!(moved(&two.attach(seat("a", 5))), [(minion("a"), 1, 2)]);
     assert!(tell(&mut two, &mut one, SECOND).is_empty(), "it is still here");
@@ -224,6 +237,7 @@ fn a_round_trip_is_told_once_it_says_something_new_and_is_no_change() {
     let [mut one, mut two] = tables();
     one.attach(seat("a", 1));
     tell(&mut one, &mut two, SECOND);
+
     let round_trip = |table: &Table| table.where_is(&minion("a"), SECOND).round_trip_us;
     for (measured, told, expect) in [
         (400, true, 400),
@@ -237,6 +251,7 @@ fn a_round_trip_is_told_once_it_says_something_new_and_is_no_change() {
         assert!(tell(&mut one, &mut two, SECOND).is_empty(), "no minion moved");
         assert_eq!((round_trip(&one), round_trip(&two)), (Some(expect), Some(expect)));
     }
+
     one.note_round_trip(&minion("stranger"), 5);
     assert_eq!(one.owing(), []);
 }

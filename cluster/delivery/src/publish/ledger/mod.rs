@@ -137,6 +137,7 @@ impl Ledger {
                 settled: None,
                 asked: due,
             };
+
             self.jobs.insert(jid, open);
             self.agenda.insert((due, jid));
         }
@@ -155,8 +156,10 @@ impl Ledger {
         let Some(open) = self.jobs.get_mut(&jid) else {
             return self.open(jid, whom.clone(), opened, expires, due);
         };
+
         open.waiting |= whom;
         self.agenda.remove(&(open.due, jid));
+
         // When it was due last stays: turns may follow each other without end, and a minion that
         // missed its offer waits meanwhile.
         (open.due, open.rounds) = (open.due.min(due), 0);
@@ -192,6 +195,7 @@ impl Ledger {
             else {
                 break;
             };
+
             self.agenda.pop_first();
             let Some(open) = self.jobs.get_mut(&jid) else { continue };
             if let Some(later) = open.put_off(round).filter(|_| open.from == 0) {
@@ -199,11 +203,13 @@ impl Ledger {
                 self.agenda.insert((later, jid));
                 continue;
             }
+
             let mut whom = RoaringBitmap::new();
             if open.expires > round.time {
                 whom = &open.waiting & attached;
                 whom.remove_range(..open.from);
             }
+
             if whom.len() > left {
                 // The remaining minions stay due, and come first in the next round.
                 let taken: RoaringBitmap =
@@ -216,12 +222,14 @@ impl Ledger {
                 open.rounds = open.rounds.saturating_add(1);
                 open.asked = open.due;
             }
+
             self.agenda.insert((open.due, jid));
             left -= whom.len();
             if !whom.is_empty() {
                 due.push(Due { jid, opened: open.opened, whom });
             }
         }
+
         due
     }
 
@@ -245,6 +253,7 @@ impl Ledger {
             if group.is_empty() {
                 continue;
             }
+
             let mut place = from;
             let mut given = 0;
             let mut through = true;
@@ -254,6 +263,7 @@ impl Ledger {
                     through = false;
                     break;
                 }
+
                 (place, jobs) = (Some(*jid), jobs - 1);
                 let whom = if open.expires > round.time {
                     &open.waiting & &group
@@ -265,10 +275,12 @@ impl Ledger {
                     due.push(Due { jid: *jid, opened: open.opened, whom });
                 }
             }
+
             if !through {
                 *behind.entry(place).or_default() |= group;
             }
         }
+
         self.seated = behind;
         due
     }

@@ -40,6 +40,7 @@ fn a_job_is_offered_again_until_it_is_accepted_or_over() {
     assert_eq!(ledger.poll_overdue(&attached, &round(1)), []);
     assert_eq!(ledger.poll_overdue(&attached, &round(2)), [due(1, &[2, 3])]);
     assert_eq!(ledger.poll_overdue(&attached, &round(3)), [], "just offered");
+
     ledger.settle(jid(1), Ordinal(2), 3 * SECOND);
     assert_eq!(ledger.poll_overdue(&attached, &round(4)), [due(1, &[3])]);
     let over = Round { time: at(1000), ..round(99) };
@@ -49,6 +50,7 @@ fn a_job_is_offered_again_until_it_is_accepted_or_over() {
         [due(1, &[3])],
         "the estimate was wrong"
     );
+
     ledger.close(jid(1));
     assert!(ledger.is_empty() && ledger.agenda.is_empty());
 }
@@ -58,6 +60,7 @@ fn a_fleet_that_is_busy_with_its_answers_is_not_asked_again() {
     let mut ledger = Ledger::default();
     let all: RoaringBitmap = (1..100).collect();
     ledger.open(jid(1), all.clone(), at(1), at(1000), 2 * SECOND);
+
     // One answers every half second, and the frame of the last one was lost.
     let mut asked = Vec::new();
     for half in 1..40_u32 {
@@ -69,13 +72,16 @@ fn a_fleet_that_is_busy_with_its_answers_is_not_asked_again() {
             asked.push((now, due.whom.len()));
         }
     }
+
     assert_eq!(
         asked[0],
         (SECOND * 7 / 2, 94),
         "a second after the last answer, and not at two seconds: {asked:?}"
     );
+
     // Answers that drip for ever put it off three patiences, no more.
     ledger.open(jid(2), all.clone(), at(1), at(1000), 22 * SECOND);
+
     let first = (40..80_u32).map(|half| SECOND / 2 * half).find(|now| {
         ledger.settle(jid(2), Ordinal(u32::try_from(now.as_millis() / 500).expect("small")), *now);
         ledger
@@ -83,6 +89,7 @@ fn a_fleet_that_is_busy_with_its_answers_is_not_asked_again() {
             .iter()
             .any(|due| due.jid == jid(2))
     });
+
     assert_eq!(first, Some(28 * SECOND));
 }
 
@@ -91,6 +98,7 @@ fn who_missed_its_turn_is_asked_again_while_further_turns_keep_coming() {
     let mut ledger = Ledger::default();
     let all: RoaringBitmap = (0..1_000).collect();
     ledger.open(jid(1), set(&[0]), at(1), at(1000), 2 * SECOND);
+
     // A turn begins every second and settles half a second later; the offer of the first one was
     // lost.
     let mut asked = Vec::new();
@@ -102,9 +110,11 @@ fn who_missed_its_turn_is_asked_again_while_further_turns_keep_coming() {
         } else {
             ledger.settle(jid(1), Ordinal(turn), now);
         }
+
         let dues = ledger.poll_overdue(&all, &Round { now, ..round(0) });
         asked.extend(dues.into_iter().filter(|due| due.whom.contains(0)).map(|_| now));
     }
+
     assert_eq!(
         asked.first(),
         Some(&(8 * SECOND)),
@@ -137,6 +147,7 @@ fn a_round_makes_a_bounded_number_of_offers_and_the_next_goes_on_where_it_stoppe
     for number in 1..=3 {
         ledger.open(jid(number), all.clone(), at(1), at(1000), 2 * SECOND);
     }
+
     let mut offered: BTreeMap<JobId, RoaringBitmap> = BTreeMap::new();
     let mut rounds = 0;
     loop {
@@ -144,6 +155,7 @@ fn a_round_makes_a_bounded_number_of_offers_and_the_next_goes_on_where_it_stoppe
         if dues.is_empty() {
             break;
         }
+
         rounds += 1;
         assert!(dues.iter().map(|due| due.whom.len()).sum::<u64>() <= 300);
         for due in dues {
@@ -152,6 +164,7 @@ fn a_round_makes_a_bounded_number_of_offers_and_the_next_goes_on_where_it_stoppe
             *before |= due.whom;
         }
     }
+
     assert_eq!(rounds, 10);
     assert!(
         offered.len() == 3 && offered.values().all(|whom| *whom == all),
@@ -172,6 +185,7 @@ fn a_round_looks_at_a_bounded_number_of_jobs_and_in_turn_at_all() {
             2 * SECOND,
         );
     }
+
     let bounded = Round { jobs_max: 300, ..round(2) };
     let found: Vec<usize> =
         (0..4).map(|_| ledger.poll_overdue(&set(&[1]), &bounded).len()).collect();
@@ -187,11 +201,13 @@ fn a_new_minion_is_offered_every_open_job_once_in_order_and_not_all_at_once() {
         let expires = if number == 4 { at(1) } else { at(1000) };
         ledger.open(jid(number), whom, at(1), expires, late);
     }
+
     ledger.seat(Ordinal(7));
     let attached = set(&[7, 8]);
     let first = ledger.poll_seated(&attached, &round(1));
     assert_eq!(first.len(), JOBS_AT_ONCE_MAX);
     ledger.seat(Ordinal(8));
+
     let mut offers: BTreeMap<u32, Vec<JobId>> = BTreeMap::new();
     let mut dues = first;
     let mut rounds = 0;
@@ -203,10 +219,12 @@ fn a_new_minion_is_offered_every_open_job_once_in_order_and_not_all_at_once() {
                 offers.entry(ordinal).or_default().push(due.jid);
             }
         }
+
         assert!(at_once.values().all(|count| *count <= JOBS_AT_ONCE_MAX), "{at_once:?}");
         dues = ledger.poll_seated(&attached, &round(1));
         rounds += 1;
     }
+
     let all: Vec<JobId> =
         (1..=500).filter(|number| number % 2 == 0 && *number != 4).map(jid).collect();
     assert_eq!(offers.keys().collect::<Vec<_>>(), [&7, &8]);

@@ -107,10 +107,12 @@ impl Credits {
                 self.queue.pop_front();
                 continue;
             };
+
             let bytes = account.wanted.min(QUANTUM_BYTES);
             if bytes > left {
                 break;
             }
+
             self.queue.pop_front();
             account.queued = false;
             if bytes == 0 {
@@ -118,11 +120,13 @@ impl Credits {
                 self.close_if_idle(session);
                 continue;
             }
+
             (account.wanted, account.unused, account.given) = (0, bytes, now);
             self.unused.push_back((now, session));
             (self.held, left) = (self.held + bytes, left - bytes);
             given.push((session, bytes));
         }
+
         given
     }
 
@@ -146,6 +150,7 @@ impl Credits {
             else {
                 continue;
             };
+
             self.held -= std::mem::take(&mut account.unused);
             self.close_if_idle(session);
         }
@@ -177,13 +182,16 @@ mod tests {
         for session in 1..=4 {
             credits.want(s(session), 10 * MIB);
         }
+
         let given = credits.poll(SECOND, u64::MAX);
         assert_eq!(given, [(s(1), MIB), (s(2), MIB), (s(3), MIB)]);
         assert_eq!(credits.poll(SECOND, u64::MAX), []);
+
         // The first one sends, asks again, and is answered: it comes behind the fourth.
         credits.spend(s(1), MIB);
         credits.want(s(1), 9 * MIB);
         assert_eq!(credits.poll(SECOND, u64::MAX), [], "it is under way");
+
         credits.settle(s(1), MIB);
         assert_eq!(credits.poll(SECOND, u64::MAX), [(s(4), MIB)]);
         credits.end(s(2));
@@ -199,9 +207,11 @@ mod tests {
         assert_eq!(credits.poll(SECOND, u64::MAX), [(s(1), MIB)]);
         assert_eq!(credits.poll(5 * SECOND, u64::MAX), []);
         assert_eq!(credits.poll(6 * SECOND, u64::MAX), [(s(2), 300)]);
+
         // It comes late all the same, and is counted for as long as it is under way.
         credits.spend(s(1), MIB);
         assert_eq!(credits.held(), MIB + 300);
+
         credits.settle(s(1), MIB);
         credits.want(s(2), 100);
         assert_eq!(
@@ -210,6 +220,7 @@ mod tests {
             "its unused 300 bytes are replaced"
         );
         assert_eq!(credits.held(), 100);
+
         credits.spend(s(2), 100);
         credits.settle(s(2), 100);
         credits.poll(99 * SECOND, u64::MAX);
@@ -223,9 +234,11 @@ mod tests {
             credits.want(s(1), wish % 2);
             credits.want(s(2), 7);
         }
+
         assert_eq!(credits.waiting(), 2);
         credits.want(s(1), 0);
         assert_eq!(credits.poll(SECOND, u64::MAX), [(s(2), 7)]);
+
         credits.end(s(2));
         assert!(credits.held() == 0 && credits.accounts.is_empty() && credits.queue.is_empty());
     }
@@ -249,6 +262,7 @@ mod tests {
                 .wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) % bound
         };
+
         for step in 0..20_000_u64 {
             let session = s(draw(9));
             let bytes = draw(2 * MIB);
@@ -270,6 +284,7 @@ mod tests {
                     );
                 }
             }
+
             let sum: u64 =
                 credits.accounts.values().map(|account| account.unused + account.under_way).sum();
             assert_eq!(credits.held(), sum);

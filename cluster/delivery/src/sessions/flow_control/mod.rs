@@ -125,6 +125,7 @@ impl Credit {
     fn give(&self) {
         let given: Vec<(SendQueue, u64)> = {
             let mut accounts = self.0.accounts.lock();
+
             // Without a majority they wait, and so they do while the log takes less than comes.
             // What was given and is not here yet needs its room as well.
             let fresh = accounts.credits.waiting() > 0 && self.0.replica.quorum().fresh;
@@ -136,6 +137,7 @@ impl Credit {
                 .filter_map(|(session, bytes)| Some((accounts.queues.remove(&session)?, bytes)))
                 .collect()
         };
+
         for (send_queue, bytes) in given {
             send_queue.push(Arc::new(ToMinion::Credit { bytes }));
         }
@@ -159,12 +161,14 @@ impl ReturnWindow {
     /// Counts a call with these parts until what comes of this is dropped.
     pub fn charge(&self, parts: &[ReturnPart]) -> InFlight {
         let bytes = parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum();
+
         // Only the session's reader adds to its window, so the count cannot grow between the check
         // and the addition.
         if self.used.load(Ordering::Relaxed) + bytes <= RETURN_WINDOW_BYTES {
             self.used.fetch_add(bytes, Ordering::Relaxed);
             return InFlight { bytes, window: Some(Arc::clone(&self.used)), credit: None };
         }
+
         self.credit.spend(self.session, bytes);
         InFlight { bytes, window: None, credit: Some((self.credit.clone(), self.session)) }
     }

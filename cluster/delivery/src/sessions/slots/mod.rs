@@ -212,6 +212,7 @@ impl Slots {
     pub fn poll(&mut self, now: Duration) {
         self.fill(now);
         self.look(now);
+
         while let Some((at, number)) = self.order.first().copied()
             && at + GRACE < now
         {
@@ -222,6 +223,7 @@ impl Slots {
             }
             self.counts.expired += 1;
         }
+
         if now.saturating_sub(self.forgiven) >= FORGIVE_EVERY {
             self.forgiven = now;
             for source in self.sources.values_mut() {
@@ -236,6 +238,7 @@ impl Slots {
         if now <= self.looked {
             return;
         }
+
         let begun = self.order.range((self.looked, u64::MAX)..=(now, u64::MAX)).count();
         let over = |at: Duration| at.saturating_sub(RESERVED);
         let ended = match now.checked_sub(RESERVED) {
@@ -245,6 +248,7 @@ impl Slots {
             Some(end) => self.order.range(..=(end, u64::MAX)).count(),
             None => 0,
         };
+
         self.due = (self.due + begun).saturating_sub(ended);
         self.looked = now;
     }
@@ -270,6 +274,7 @@ impl Slots {
         if now + EARLY < at {
             return Verdict::Wait(slot(at.saturating_sub(now), Some(ticket)));
         }
+
         if self.tokens < 1.0 {
             // Many came late together, or the rate fell: one after the other, each behind the one
             // that was told before.
@@ -279,6 +284,7 @@ impl Slots {
             self.postpone(ticket.number, at);
             return Verdict::Wait(slot(at.saturating_sub(now), Some(ticket)));
         }
+
         self.tokens -= 1.0;
         self.take(ticket.number);
         self.counts.taken += 1;
@@ -290,6 +296,7 @@ impl Slots {
         let known = self.sources.get(source);
         let is_wasteful = known.is_some_and(Source::is_wasteful);
         let held = known.map_or(0, |source| source.held);
+
         // Tokens of places to come are still to be earned.
         let left = self.tokens - self.due as f64;
         if left >= 1.0 && !is_wasteful {
@@ -297,6 +304,7 @@ impl Slots {
             self.counts.entered += 1;
             return Verdict::Enter;
         }
+
         let step = Duration::from_secs_f64(1.0 / self.rate);
         let wait = Duration::from_secs_f64((1.0 - left).max(0.0) / self.rate);
         let wait = if is_wasteful { wait.max(WASTEFUL_WAIT) } else { wait };
@@ -305,6 +313,7 @@ impl Slots {
         let earned =
             WASTEFUL_PLACES_MAX.saturating_add(used.saturating_mul(WASTEFUL_PLACES_PER_USE));
         let held_max = if is_wasteful { free.min(earned) } else { free };
+
         // Behind the one who came last; what a wasteful source is made to wait is for itself alone.
         let at = (now + wait).max(if is_wasteful { now } else { self.last.max(self.again) + step });
         if held >= held_max || at.saturating_sub(now) > WAIT_MAX {
@@ -312,6 +321,7 @@ impl Slots {
             let slot = slot(FULL_WAIT, None);
             return if is_wasteful { Verdict::Refuse(slot) } else { Verdict::Wait(slot) };
         }
+
         let number = self.next;
         self.next += 1;
         self.sources.entry(source.to_owned()).or_default().held += 1;
@@ -321,6 +331,7 @@ impl Slots {
         if !is_wasteful {
             self.last = at;
         }
+
         self.counts.given += 1;
         Verdict::Wait(slot(at.saturating_sub(now), Some(Ticket { number, secret })))
     }

@@ -26,6 +26,7 @@ fn live(slots: &mut Slots, arrivals: &[Duration]) -> Vec<(Duration, u32)> {
         steps += 1;
         assert!(steps < arrivals.len() * 50 + 1000, "the queue is stuck");
         entered[who].1 += 1;
+
         match slots.arrive(
             &format!("10.0.{}.{}", who / 250, who % 250),
             tickets[who],
@@ -39,6 +40,7 @@ fn live(slots: &mut Slots, arrivals: &[Duration]) -> Vec<(Duration, u32)> {
             }
         }
     }
+
     entered
 }
 
@@ -46,6 +48,7 @@ fn live(slots: &mut Slots, arrivals: &[Duration]) -> Vec<(Duration, u32)> {
 fn within_the_rate(entered: &[(Duration, u32)], rate: f64, burst: f64) {
     let mut times: Vec<Duration> = entered.iter().map(|(at, _)| *at).collect();
     times.sort();
+
     for (from, begin) in times.iter().enumerate() {
         for (to, end) in times.iter().enumerate().skip(from) {
             let allowed = burst + rate * end.saturating_sub(*begin).as_secs_f64() + 1e-6;
@@ -70,6 +73,7 @@ fn two_thousand_in_the_same_second_get_slots_and_enter_in_their_order() {
         entered.windows(2).all(|pair| pair[0].0 <= pair[1].0 + EARLY),
         "in the order in which they came"
     );
+
     let last = entered.iter().map(|(at, _)| *at).max().expect("some");
     assert!(last <= Duration::from_millis(1_810), "{last:?}: no time is lost");
     let counts = slots.counts();
@@ -92,12 +96,15 @@ fn who_comes_at_its_slot_goes_before_all_newcomers() {
     let Verdict::Wait(slot) = slots.arrive("a", None, secret(2), Duration::ZERO) else {
         panic!("a slot")
     };
+
     assert_eq!(slot.wait_ms, 100);
+
     // Newcomers try all the time, just before it and just when it is due.
     for at in [10, 50, 99, 100, 100] {
         let verdict = slots.arrive("b", None, secret(at), Duration::from_millis(at));
         assert!(matches!(verdict, Verdict::Wait(_)), "{at}: {verdict:?}");
     }
+
     let late = Duration::from_millis(130);
     assert_eq!(slots.arrive("a", slot.ticket, secret(3), late), Verdict::Enter);
     assert!(
@@ -118,6 +125,7 @@ fn who_comes_too_early_is_sent_back_to_the_same_slot() {
     else {
         panic!("too early")
     };
+
     assert_eq!((again.wait_ms, again.ticket), (600, first.ticket));
     assert_eq!(slots.waiting(), 1, "and holds one place");
 }
@@ -129,6 +137,7 @@ fn a_guessed_or_stolen_ticket_gains_nothing() {
     let Verdict::Wait(slot) = slots.arrive("a", None, secret(2), Duration::ZERO) else {
         panic!("a slot")
     };
+
     let held = slot.ticket.expect("a ticket");
     let due = Duration::from_millis(100);
     for guess in [
@@ -140,7 +149,9 @@ fn a_guessed_or_stolen_ticket_gains_nothing() {
         let Verdict::Wait(slot) = verdict else { panic!("{verdict:?}") };
         assert!(slot.wait_ms >= 100, "last in the queue: {slot:?}");
     }
+
     assert_eq!(slots.arrive("a", Some(held), secret(4), due), Verdict::Enter);
+
     // One who saw it on the wire and comes first opens one handshake, and so the owner is a
     // newcomer: no more enter than otherwise.
     assert_eq!(slots.counts().taken, 1);
@@ -152,9 +163,11 @@ fn unclaimed_places_are_released() {
     for number in 0..200 {
         slots.arrive("gone", None, secret(number), Duration::ZERO);
     }
+
     assert_eq!(slots.waiting(), 190);
     slots.poll(Duration::from_millis(1_900) + GRACE * 2);
     assert_eq!((slots.waiting(), slots.counts().expired), (0, 190));
+
     let now = SECOND * 30;
     let entered =
         (0..20).filter(|_| slots.arrive("new", None, secret(0), now) == Verdict::Enter).count();
@@ -171,12 +184,14 @@ fn a_fleet_behind_one_address_that_wastes_most_of_its_places_comes_in_at_the_ful
     let mut due: BTreeSet<(Duration, usize)> =
         (0..fleet).map(|who| (Duration::from_micros(who as u64), who)).collect();
     let mut tickets = vec![None; fleet];
+
     let mut came = 0;
     let mut last = Duration::ZERO;
     let mut dials = 0;
     while let Some((now, who)) = due.pop_first() {
         dials += 1;
         assert!(dials < fleet * 20, "{came} of {} after {dials} dials", fleet / 3);
+
         match slots.arrive("10.0.0.1", tickets[who], secret(dials as u64), now) {
             Verdict::Enter => {
                 slots.handle_over("10.0.0.1", true);
@@ -190,6 +205,7 @@ fn a_fleet_behind_one_address_that_wastes_most_of_its_places_comes_in_at_the_ful
             }
         }
     }
+
     assert!(came >= fleet / 3, "{came}");
     assert!(
         last < SECOND * 8,
@@ -202,6 +218,7 @@ fn who_collects_slots_for_nothing_does_not_keep_others_waiting() {
     let mut slots = Slots::new(1000.0, 500.0, Duration::ZERO);
     let mut now = Duration::ZERO;
     let mut worst = Duration::ZERO;
+
     // Two thousand a second from one address, which never come back and say nothing once inside;
     // one of the fleet every tenth of a second.
     for step in 0..60_000_u64 {
@@ -211,6 +228,7 @@ fn who_collects_slots_for_nothing_does_not_keep_others_waiting() {
                 slots.handle_over("192.0.2.66", false);
             }
         }
+
         if step > 1_000
             && step.is_multiple_of(100)
             && let Verdict::Wait(slot) =
@@ -219,6 +237,7 @@ fn who_collects_slots_for_nothing_does_not_keep_others_waiting() {
             worst = worst.max(millis(slot));
         }
     }
+
     assert!(worst <= Duration::from_millis(50), "the fleet waits {worst:?}");
     assert_eq!(slots.arrive("10.0.0.1", None, secret(1), now), Verdict::Enter);
     assert!(slots.sources.len() < 1000);
@@ -233,6 +252,7 @@ fn one_source_leaves_places_to_others() {
             Verdict::Wait(Slot { ticket: Some(_), .. })
         )
     });
+
     assert_eq!(given.count(), PLACES_MAX / 2);
     let other = slots.arrive("other", None, secret(0), Duration::ZERO);
     assert!(matches!(other, Verdict::Wait(Slot { ticket: Some(_), .. })), "{other:?}");
@@ -259,6 +279,7 @@ fn a_rate_that_falls_makes_no_minion_begin_anew() {
         })
         .collect();
     slots.set_rate(100.0, 1.0, Duration::ZERO);
+
     let mut due: BTreeSet<(Duration, usize)> = tickets.iter().map(|(at, _)| *at).zip(0..).collect();
     let mut came = 0;
     while let Some((now, who)) = due.pop_first() {
@@ -272,6 +293,7 @@ fn a_rate_that_falls_makes_no_minion_begin_anew() {
             Verdict::Refuse(slot) => panic!("{slot:?}"),
         }
     }
+
     assert!(came <= tickets.len() * 4, "{came} connections for {}", tickets.len());
     assert_eq!(slots.counts().taken, tickets.len() as u64);
 }

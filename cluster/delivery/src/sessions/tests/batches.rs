@@ -25,11 +25,13 @@ async fn a_minion_hears_of_a_batch_when_its_turn_has_come() {
         second.quiet(Duration::from_secs(10), is_offer).await,
         "neither at once nor by the sweep"
     );
+
     // Who comes anew is offered what is open, but not what is held for it.
     drop(second);
     let mut second = scene.attach(0, "web-2").await;
     second.granted().await;
     assert!(second.quiet(Duration::from_secs(5), is_offer).await, "nor when it attaches");
+
     let state = scene.masters[0].consensus.replica();
     let key_status: Vec<Progress> = state
         .tables()
@@ -40,6 +42,7 @@ async fn a_minion_hears_of_a_batch_when_its_turn_has_come() {
         .collect();
     assert_eq!(key_status, [Progress::Waiting, Progress::Held]);
     assert_eq!(give_back(&mut first, jid).await, Recorded::Committed);
+
     let peeked = second.offered().await.job.peek().expect("a job");
     assert_eq!(peeked.jid, jid);
     assert_eq!(give_back(&mut second, jid).await, Recorded::Committed);

@@ -32,6 +32,7 @@ async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_
         let (minion, grant) = scene.join(0, &name).await;
         minions.push((minion, scene.subscribe(0, &name, &grant).await));
     }
+
     tokio::time::sleep(Duration::from_secs(5)).await;
     scene.masters[0].lossy.store(true, Ordering::Relaxed);
     let jid = scene.submit(0, "*", 60_000).await;
@@ -40,11 +41,13 @@ async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_
     for (minion, _) in &mut minions {
         assert_eq!(minion.offered().await.job.peek().expect("readable").jid, jid);
     }
+
     let took = clock.monotonic().saturating_sub(submitted);
     assert!(took <= Duration::from_secs(4), "made good after {took:?}");
     for (minion, _) in &mut minions {
         assert_eq!(give_back(minion, jid).await, Recorded::Committed);
     }
+
     let state = scene.masters[0].consensus.replica();
     assert_eq!(state.tables().job(&jid).expect("readable").expect("held").answered.len(), 40);
     scene.masters[0].lossy.store(false, Ordering::Relaxed);
@@ -53,6 +56,7 @@ async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_
         minion.quiet(Duration::from_secs(15), is_offer).await,
         "what was answered is not offered any more"
     );
+
     let next = tokio::time::timeout(Duration::from_secs(1), subscriber.recv()).await;
     assert!(!matches!(next, Ok(Ok(Broadcast::Job(_)))), "the lost frame never came");
 }
@@ -66,13 +70,16 @@ async fn who_was_off_for_an_hour_gets_its_queued_job_once_whichever_master_it_co
     tokio::time::sleep(HOUR).await;
     tick(&scene);
     assert_eq!(progress(&scene, jid, Ordinal(1)), Progress::Waiting);
+
     let (mut back, _) = scene.join(1, "away").await;
     let offer = back.offered().await;
     assert_eq!(offer.job.peek().expect("readable").jid, jid);
+
     let spent = Duration::from_millis(DAY_MS - offer.remaining_ms);
     assert!(spent >= HOUR && spent < HOUR + MINUTE, "{spent:?} of its day are over");
     back.call(Call::Accept(vec![jid])).await.1.expect("accepted");
     assert!(back.quiet(Duration::from_secs(15), is_offer).await, "it has it");
+
     // It moves before it has answered, and is not offered what it has.
     let (mut moved, _) = scene.join(0, "away").await;
     assert!(moved.quiet(Duration::from_secs(15), is_offer).await, "no master offers it again");
@@ -88,6 +95,7 @@ async fn who_comes_after_the_time_to_live_has_let_the_job_expire_and_who_was_del
     for name in ["gone", "late"] {
         drop(scene.join(0, name).await);
     }
+
     let short = scene.submit(0, "*", 10 * 60_000).await;
     let long = scene.submit(0, "gone", DAY_MS).await;
     tokio::time::sleep(MINUTE).await;
@@ -96,6 +104,7 @@ async fn who_comes_after_the_time_to_live_has_let_the_job_expire_and_who_was_del
     consensus.decide(delete, &id("gone"), &key_of("gone")).expect("it is there");
     let numbers = |name: &str| scene.masters[0].consensus.replica().tables().ordinal_of(&id(name));
     assert_eq!(numbers("gone"), None);
+
     tokio::time::sleep(HOUR).await;
     tick(&scene);
     let late = numbers("late").expect("accepted");
@@ -104,14 +113,17 @@ async fn who_comes_after_the_time_to_live_has_let_the_job_expire_and_who_was_del
     assert_eq!((progress(&scene, short, gone), progress(&scene, long, gone)), {
         (Progress::Unreachable, Progress::Unreachable)
     });
+
     let (mut late, _) = scene.join(0, "late").await;
     assert!(late.quiet(Duration::from_secs(15), is_offer).await, "its time is over");
+
     // The same machine under the same key, accepted anew: a new minion, which no job targets.
     let (mut again, _) = scene.join(0, "gone").await;
     assert!(
         again.quiet(Duration::from_secs(15), is_offer).await,
         "the job was for the one that was deleted"
     );
+
     let next = scene.submit(0, "gone", 60_000).await;
     assert_eq!(again.offered().await.job.peek().expect("readable").jid, next);
 }
@@ -125,10 +137,12 @@ async fn who_has_a_long_queue_gets_all_of_it_in_order() {
     for _ in 0..JOBS {
         jids.push(scene.submit(0, "away", DAY_MS).await);
     }
+
     let (mut back, _) = scene.join(0, "away").await;
     for jid in &jids {
         assert_eq!(back.offered().await.job.peek().expect("readable").jid, *jid);
     }
+
     back.call(Call::Accept(jids.clone())).await.1.expect("accepted");
     assert!(back.quiet(Duration::from_secs(15), is_offer).await, "each of them once");
 }
@@ -141,10 +155,12 @@ async fn full_outboxes_are_drained_in_turn_and_only_while_a_majority_is_there() 
     for number in 0..40 {
         minions.push(scene.join(0, &format!("web-{number}")).await.0);
     }
+
     let wait = Duration::from_millis(100);
     for minion in &mut minions {
         minion.tell(ToMaster::Want { bytes: 20 * MIB }).await;
     }
+
     let mut given = 0;
     let mut waiting = Vec::new();
     for (place, minion) in minions.iter_mut().enumerate() {
@@ -153,17 +169,22 @@ async fn full_outboxes_are_drained_in_turn_and_only_while_a_majority_is_there() 
             None => waiting.push(place),
         }
     }
+
     assert_eq!((given, waiting.len()), (32 * MIB, 8), "half of the inbox, a mebibyte each");
     assert_eq!(scene.masters[0].sessions.credit().figures(), (32 * MIB, 8));
+
     // One of those who were given something goes away: its share is another one's.
     drop(minions.remove(0));
     let mut next = None;
     for place in &waiting {
         next = next.or(minions[place - 1].credit(wait).await.map(|_| *place));
     }
+
     assert_eq!(next, Some(waiting[0]), "the first that waits");
+
     // Unused credit would go to the others, if anything could be committed.
     scene.masters[0].consensus.set_quorum(false, Duration::from_secs(1));
+
     for place in &waiting[1..] {
         assert_eq!(
             minions[place - 1].credit(Duration::from_secs(1)).await,
@@ -171,6 +192,7 @@ async fn full_outboxes_are_drained_in_turn_and_only_while_a_majority_is_there() 
             "there is no majority"
         );
     }
+
     scene.masters[0].consensus.set_quorum(true, Duration::ZERO);
     for place in &waiting[1..] {
         assert_eq!(minions[place - 1].credit(Duration::from_secs(1)).await, Some(MIB));
@@ -183,6 +205,7 @@ async fn who_sends_what_it_was_given_gets_more_when_it_is_committed() {
     scene.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
     let mut minion = scene.attach(0, "web-1").await;
     assert_eq!(minion.credit(MINUTE).await, Some(0), "this master gives credit");
+
     let jid = scene.submit(0, "*", 60_000).await;
     let value = saltern_wire::Value::String("x".repeat(600_000));
     let kind = saltern_wire::job::OutcomeKind::Finished;
@@ -195,9 +218,11 @@ async fn who_sends_what_it_was_given_gets_more_when_it_is_committed() {
     let Ok(Answer::Recorded(verdicts)) = minion.call(Call::Return(parts)).await.1 else {
         panic!("recorded")
     };
+
     assert_eq!(verdicts.last(), Some(&Recorded::Committed));
     let figures = || scene.masters[0].sessions.credit().figures();
     assert!(figures().0 < 1_000, "what is answered is free again: {:?}", figures());
+
     minion.tell(ToMaster::Want { bytes: 5 }).await;
     assert_eq!(minion.credit(MINUTE).await, Some(5));
     drop(minion);

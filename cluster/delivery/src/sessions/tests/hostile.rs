@@ -26,12 +26,14 @@ async fn strangers_beyond_the_cap_cost_no_entry_and_accepted_minions_notice_noth
         assert_eq!(minion.key_status().await, KeyStatus::Pending);
         waiting.push(minion);
     }
+
     let before = submitted(master);
     for number in 3..20 {
         let mut minion = scene.attach(0, &format!("stranger-{number}")).await;
         let reason = minion.dismissed().await;
         assert!(reason.contains("3 keys are pending"), "{reason}");
     }
+
     assert_eq!(submitted(master), before, "what the truth would refuse is not an entry of the log");
     assert_eq!(master.rejections.refused(Reason::PendingKeys), 17);
     let notice = notices.try_recv().expect("told");
@@ -47,12 +49,14 @@ async fn impersonators_without_number_cost_a_bounded_number_of_entries() {
     let scene = Scene::new(1).await;
     scene.join(0, "web-1").await;
     let before = submitted(&scene.masters[0]);
+
     for number in 0..30_u8 {
         let liar = Identity::from_seed([200 - number; 32]);
         let mut minion = Minion::attach(&scene.network, 0, "web-1", liar, 1).await;
         let reason = minion.dismissed().await;
         assert!(reason.contains("belongs to another key"), "{reason}");
     }
+
     assert_eq!(submitted(&scene.masters[0]) - before, saltern_wire::limits::DENIED_KEYS_PER_ID_MAX);
     assert!(scene.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")).is_some());
 }
@@ -63,6 +67,7 @@ async fn a_minion_that_attaches_without_end_is_sent_away_and_named() {
     scene.join(0, "fast").await;
     let master = &scene.masters[0];
     let mut notices = master.rejections.subscribe();
+
     let mut refused = 0;
     for _ in 0..60 {
         let mut minion = scene.attach(0, "fast").await;
@@ -71,9 +76,11 @@ async fn a_minion_that_attaches_without_end_is_sent_away_and_named() {
             matches!(first, ToMinion::Bye { reason, .. } if reason.contains("too often")),
         );
     }
+
     assert!((20..=40).contains(&refused), "{refused} of 60");
     assert_eq!(master.rejections.refused(Reason::AttachRate), refused);
     assert_eq!(notices.try_recv().expect("told").data["who"], "fast");
+
     let (mut other, _) = scene.join(0, "other").await;
     assert!(other.ping().await);
 }
@@ -88,6 +95,7 @@ async fn mine_reports_have_a_rate_of_their_own() {
         value: Some(Value::from(counter)),
         stamp: MineStamp { incarnation: 1, counter },
     };
+
     let mut busy = 0;
     for round in 0..100 {
         let reports = (0..10).map(|number| report(round * 10 + number)).collect();
@@ -97,6 +105,7 @@ async fn mine_reports_have_a_rate_of_their_own() {
             other => panic!("{other:?}"),
         }
     }
+
     assert!(busy >= 20, "{busy}");
     assert_eq!(scene.masters[0].rejections.refused(Reason::MineRate), busy);
     assert_eq!(calm.call(Call::MineReport(vec![report(1)])).await.1, Ok(Answer::Done));
@@ -116,6 +125,7 @@ async fn a_return_under_anothers_name_is_not_recorded() {
     let parts = ReturnPart::split(jid, &outcome).expect("a small outcome");
     let (_, recorded) = liar.call(Call::Return(parts)).await;
     assert_eq!(recorded, Ok(Answer::Recorded(vec![Recorded::Untargeted])));
+
     let state = scene.masters[0].consensus.replica();
     assert!(state.tables().returns(&jid).expect("readable").is_empty());
     let victim: Ordinal = state.tables().ordinal_of(&id("victim")).expect("accepted");
@@ -132,6 +142,7 @@ async fn a_call_without_time_is_refused_and_not_unknown() {
     let sequence = minion.sequence;
     let call = ToMaster::Call { sequence, deadline_ms: 0, call: Call::Accept(vec![jid]) };
     minion.session.sender.send(&call).await.expect("it listens");
+
     let answer = minion
         .until(|message| match message {
             ToMinion::Reply { sequence: answered, result, .. } if answered == sequence => {
@@ -141,6 +152,7 @@ async fn a_call_without_time_is_refused_and_not_unknown() {
         })
         .await;
     assert!(matches!(answer, Err(CallError::Busy { .. })), "{answer:?}");
+
     let held = scene.masters[0].consensus.replica();
     assert!(held.tables().job(&jid).expect("readable").expect("held").accepted.is_empty());
     assert_eq!(

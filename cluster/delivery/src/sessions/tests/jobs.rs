@@ -36,8 +36,10 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
     for place in 0..3 {
         minions.push(scene.join(place, &format!("web-{place}")).await.0);
     }
+
     let jid = scene.submit(1, "web-*", 60_000).await;
     let following = scene.masters[2].watch.job(jid).expect("readable").expect("open");
+
     for minion in &mut minions {
         let offer = minion.offered().await;
         let job = offer
@@ -50,12 +52,14 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
             "{}",
             offer.remaining_ms
         );
+
         let (revision, answer) = minion.call(Call::Accept(vec![jid])).await;
         assert_eq!(answer, Ok(Answer::Done));
         assert!(revision > LogIndex(0));
         assert_eq!(give_back(minion, jid).await, Recorded::Committed);
         assert_eq!(give_back(minion, jid).await, Recorded::Duplicate);
     }
+
     let events: Vec<JobEvent> = following.collect().await;
     let names: Vec<String> = events
         .iter()
@@ -67,15 +71,18 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
         })
         .collect();
     assert_eq!(names, ["web-0 by m1", "web-1 by m2", "web-2 by m3", "done"]);
+
     let late: Vec<JobEvent> =
         scene.masters[0].watch.job(jid).expect("readable").expect("held").collect().await;
     assert_eq!(late.len(), 4, "who comes late hears the same");
+
     let view = crate::watch::job_view(
         scene.masters[0].consensus.replica().tables(),
         &scene.masters[0].presence,
         jid,
         &crate::watch::Returns::All(1 << 20),
     );
+
     let view = view.expect("readable").expect("held");
     assert_eq!(
         (view.summary.state, view.returns.len(), view.missing.len()),
@@ -92,6 +99,7 @@ async fn an_offer_is_repeated_until_it_is_accepted() {
     for _ in 0..3 {
         assert_eq!(minion.offered().await.job.peek().expect("readable").jid, jid);
     }
+
     minion.call(Call::Accept(vec![jid])).await.1.expect("accepted");
     assert!(minion.quiet(Duration::from_secs(10), is_offer).await, "it has it on its disk");
     let record = scene.masters[0].consensus.replica().tables().progress_of(&jid, Ordinal(1));
@@ -104,12 +112,14 @@ async fn who_comes_back_in_time_gets_its_job_and_who_comes_late_does_not() {
     for name in ["early", "late"] {
         scene.masters[0].consensus.enrol(&id(name), &key_of(name));
     }
+
     let jid = scene.submit(0, "*", 30_000).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
     let (mut early, _) = scene.join(1, "early").await;
     let offer = early.offered().await;
     assert_eq!(offer.job.peek().expect("readable").jid, jid);
     assert!(offer.remaining_ms <= 20_000, "{} ms are left of 30 s", offer.remaining_ms);
+
     early.call(Call::Accept(vec![jid])).await.1.expect("accepted");
     tokio::time::sleep(Duration::from_secs(20)).await;
     let (mut late, _) = scene.join(0, "late").await;
@@ -129,6 +139,7 @@ async fn a_reinstalled_minion_is_not_offered_what_its_predecessor_may_have_run()
         second.quiet(Duration::from_secs(10), is_offer).await,
         "its predecessor may have run it"
     );
+
     let master = &scene.masters[0];
     let view = crate::watch::job_view(
         master.consensus.replica().tables(),
@@ -138,6 +149,7 @@ async fn a_reinstalled_minion_is_not_offered_what_its_predecessor_may_have_run()
     )
     .expect("readable");
     assert_eq!(view.expect("held").missing[0].reason, "reinstalled: unknown whether it ran");
+
     let next = scene.submit(0, "*", 60_000).await;
     assert_eq!(second.offered().await.job.peek().expect("readable").jid, next);
     assert_ne!(jid, next);
@@ -153,8 +165,10 @@ async fn a_wide_job_goes_over_the_fanout_and_keepalives_tell_of_it() {
         let subscriber = scene.subscribe(0, &name, &grant).await;
         minions.push((minion, subscriber));
     }
+
     // Long enough that all of them count as subscribed; they ping, or they would be taken for gone.
     tokio::time::sleep(Duration::from_secs(5)).await;
+
     let jid = scene.submit(0, "*", 60_000).await;
     for (_, subscriber) in &mut minions {
         let job = loop {
@@ -165,9 +179,11 @@ async fn a_wide_job_goes_over_the_fanout_and_keepalives_tell_of_it() {
                 }
             }
         };
+
         assert_eq!(job.job.peek().expect("readable").jid, jid);
         assert_eq!(subscriber.refused().total(), 0);
     }
+
     let (minion, subscriber) = &mut minions[0];
     assert!(minion.quiet(Duration::from_millis(500), is_offer).await, "one frame was enough");
     let newest = loop {
@@ -191,6 +207,7 @@ async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused
         (none.code, none.message.as_str()),
         (saltern_wire::api::ApiErrorCode::NoMatch, crate::submit::NO_MATCH)
     );
+
     scene.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
     let first = scene.masters[0]
         .jobs
@@ -198,6 +215,7 @@ async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused
         .await
         .expect("one is there");
     assert_eq!(first.0.targeted, [id("web-1")]);
+
     scene.masters[0].consensus.enrol(&id("web-2"), &key_of("web-2"));
     let again = scene.masters[1]
         .jobs
@@ -205,6 +223,7 @@ async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused
         .await
         .expect("a retry");
     assert_eq!(again.0, first.0, "at another master, with another fleet");
+
     let other = RequestId::from_bytes([201; 16]);
     let second = scene.masters[1]
         .jobs
@@ -239,6 +258,7 @@ async fn mine_values_reported_here_are_read_there() {
             .collect::<Vec<_>>(),
         [("db-1", Value::from("10.0.0.1"))]
     );
+
     assert_eq!(reader.call(get("none-*")).await.1, Ok(Answer::Mine(Vec::new())));
     assert!(matches!(reader.call(get("")).await.1, Err(CallError::Invalid(_))));
 }

@@ -22,6 +22,7 @@ async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
     let scene = Scene::new(2).await;
     let mut minion = scene.attach(0, "web-1").await;
     assert_eq!(minion.key_status().await, KeyStatus::Pending);
+
     let record =
         scene.masters[1].consensus.replica().tables().key(&id("web-1")).expect("submitted");
     assert_eq!(
@@ -39,6 +40,7 @@ async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
     let KeyStatus::Accepted { ordinal } = minion.key_status().await else {
         panic!("it is accepted")
     };
+
     assert_eq!(
         scene.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")),
         Some(ordinal)
@@ -46,9 +48,11 @@ async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
     let Some(ToMinion::MasterList(master_list)) = minion.next().await else {
         panic!("the master list comes first")
     };
+
     assert_eq!(master_list.verify(&ca().public_key()).expect("signed by the CA").masters.len(), 2);
     let grant = minion.granted().await;
     assert_eq!(grant.address, Address::new("m1", 4505));
+
     scene.subscribe(0, "web-1", &grant).await;
     let here = (Presentness::Connected, Some(MasterId(1)));
     eventually("both masters know where it is", || scene.presence_of("web-1") == [here, here])
@@ -61,19 +65,23 @@ async fn a_deleted_minion_is_out_at_once_and_the_others_get_a_new_key() {
     let (mut gone, grant) = scene.join(0, "gone").await;
     let (mut stays, _) = scene.join(0, "stays").await;
     let (mut other, first) = scene.join(1, "other").await;
+
     // Deleted at the other master, while it is subscribed at this one.
     let mut subscribed = scene.subscribe(0, "gone", &grant).await;
     scene.masters[1].consensus.decide(delete, &id("gone"), &key_of("gone")).expect("deleted");
+
     // Nothing but its last words: above all not the key that follows.
     assert_eq!(gone.next().await, Some(ToMinion::KeyStatus(KeyStatus::Deleted)));
     assert!(
         matches!(gone.next().await, Some(ToMinion::Bye { reason, .. }) if reason.contains("deleted"))
     );
     assert_eq!(gone.next().await, None);
+
     let rekey = |message| if let ToMinion::Rekey(key) = message { Some(key) } else { None };
     let key = stays.until(rekey).await;
     assert!(key.epoch > grant.key.epoch && key.key != grant.key.key);
     assert!(other.until(rekey).await.epoch > first.key.epoch, "at every master");
+
     // Its subscription is cut: it ends, instead of bringing keepalives for ever.
     let cut = async { while subscribed.recv().await.is_ok() {} };
     tokio::time::timeout(Duration::from_secs(60), cut).await.expect("the fan-out is closed to it");
@@ -81,6 +89,7 @@ async fn a_deleted_minion_is_out_at_once_and_the_others_get_a_new_key() {
         scene.presence_of("gone").iter().all(|at| at.0 == Presentness::Disconnected)
     })
     .await;
+
     // It may enrol again, and waits.
     let mut again = scene.attach(1, "gone").await;
     assert_eq!(again.key_status().await, KeyStatus::Pending);
@@ -93,6 +102,7 @@ async fn a_rejected_key_gets_nowhere() {
     scene.masters[1].consensus.decide(reject, &id("web-1"), &key_of("web-1")).expect("rejected");
     assert_eq!(minion.key_status().await, KeyStatus::Rejected);
     assert!(minion.dismissed().await.contains("rejected"));
+
     for place in 0..2 {
         let mut again = scene.attach(place, "web-1").await;
         assert_eq!(again.key_status().await, KeyStatus::Rejected);
@@ -109,6 +119,7 @@ async fn a_master_that_lags_gives_a_revoked_key_no_session() {
     scene.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
     let lagging = scene.masters[1].consensus.replica();
     assert!(lagging.tables().ordinal_of(&id("web-1")).is_some(), "it does not know yet");
+
     let mut again = scene.attach(1, "web-1").await;
     assert_eq!(
         again.key_status().await,
@@ -145,6 +156,7 @@ async fn an_impersonator_is_denied_and_the_real_one_notices_nothing() {
     assert!(false_one.next().await.is_none());
     assert!(real.ping().await);
     assert_eq!(scene.presence_of("web-1"), [(Presentness::Connected, Some(MasterId(1)))]);
+
     let denied =
         scene.masters[0].consensus.replica().tables().denied_of(&id("web-1")).expect("readable");
     assert_eq!(
@@ -161,9 +173,11 @@ async fn the_newer_session_of_a_minion_stays() {
     assert!(first.dismissed().await.contains("attached again"));
     assert!(first.next().await.is_none());
     assert!(second.ping().await);
+
     eventually("one session is left", || scene.masters[0].sessions.roster().counts().attached == 1)
         .await;
     assert_eq!(scene.presence_of("web-1"), [(Presentness::Connected, Some(MasterId(1)))]);
+
     let jid = scene.submit(0, "*", 60_000).await;
     assert_eq!(second.offered().await.job.peek().expect("readable").jid, jid);
 }
@@ -178,9 +192,11 @@ async fn without_a_quorum_a_stranger_is_sent_away_and_a_known_minion_works() {
     consensus.set_quorum(false, Duration::from_secs(60));
     let mut stranger = scene.attach(0, "stranger").await;
     assert!(stranger.dismissed().await.contains("no quorum"));
+
     let (mut known, _) = scene.join(0, "known").await;
     assert!(!known.ping().await, "it is told that there is no quorum");
     assert_eq!(known.call(Call::Return(Vec::new())).await.1, Ok(Answer::Recorded(Vec::new())));
+
     let jid = JobId::mint(saltern_wire::LogicalTime::ZERO, 0);
     assert_eq!(known.call(Call::Accept(vec![jid])).await.1, Err(CallError::NoQuorum));
 }
@@ -193,6 +209,7 @@ async fn a_master_without_contact_for_too_long_lets_no_minion_attach() {
     scene.masters[0].consensus.set_quorum(false, Duration::from_secs(61));
     let mut minion = scene.attach(0, "web-1").await;
     assert!(minion.dismissed().await.contains("61 s ago, the limit is 60 s"));
+
     scene.masters[0].consensus.set_quorum(false, Duration::from_secs(59));
     scene.join(0, "web-1").await;
 }
@@ -211,10 +228,12 @@ async fn facts_are_proposed_once_and_again_when_they_change() {
             |command: &Command| matches!(command, Command::Minion(MinionCommand::Facts { .. }));
         scene.masters[0].consensus.asked().iter().filter(|command| is_facts(command)).count()
     };
+
     let before = proposed();
     for (os, expect) in [("Debian", 1), ("Debian", 1), ("Fedora", 2)] {
         assert_eq!(minion.call(Call::Facts(facts(os))).await.1, Ok(Answer::Done));
         assert_eq!(proposed() - before, expect, "{os}");
+
         let held = scene.masters[0]
             .consensus
             .replica()
@@ -224,6 +243,7 @@ async fn facts_are_proposed_once_and_again_when_they_change() {
             .expect("reported");
         assert_eq!((held.facts, held.incarnation), (facts(os), 1));
     }
+
     let (mut again, _) = scene.join(0, "web-1").await;
     assert_eq!(again.call(Call::Facts(facts("Fedora"))).await.1, Ok(Answer::Done));
     assert_eq!(proposed() - before, 2, "a new session changes nothing");

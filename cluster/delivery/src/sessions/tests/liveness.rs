@@ -13,6 +13,7 @@ async fn a_silent_minion_is_dropped_and_one_that_pings_stays() {
         tokio::time::sleep(Duration::from_secs(5)).await;
         lively.ping().await;
     }
+
     assert!(silent.dismissed().await.contains("silent"));
     assert_eq!(scene.presence_of("lively")[0], (Presentness::Connected, Some(MasterId(1))));
     let gone = (Presentness::Disconnected, Some(MasterId(1)));
@@ -30,6 +31,7 @@ async fn a_stopped_master_says_bye_and_its_minions_are_unknown_until_they_turn_u
         scene.presence_of("moves")[1] == here && scene.presence_of("away")[1] == here
     })
     .await;
+
     // Stopped in the way of kill -9: cut off first, so that the other master hears nothing.
     scene.network.freeze("m1");
     let stopped = scene.masters.remove(0);
@@ -39,6 +41,7 @@ async fn a_stopped_master_says_bye_and_its_minions_are_unknown_until_they_turn_u
     let mut moved = Minion::attach(&scene.network, 1, "moves", key_of("moves"), 1).await;
     moved.granted().await;
     assert_eq!(scene.presence_of("moves"), [(Presentness::Connected, Some(MasterId(2)))]);
+
     eventually("the other one is given up", || {
         scene.presence_of("away")[0].0 == Presentness::Disconnected
     })
@@ -72,6 +75,7 @@ async fn every_missing_answer_has_its_reason() {
     for name in ["away", "revoked"] {
         scene.masters[0].consensus.enrol(&id(name), &key_of(name));
     }
+
     let jid = scene.submit(0, "*", 10_000).await;
     runs.offered().await;
     runs.call(Call::Accept(vec![jid])).await.1.expect("accepted");
@@ -79,6 +83,7 @@ async fn every_missing_answer_has_its_reason() {
     scene.masters[0].consensus.decide(delete, &id("revoked"), &key_of("revoked")).expect("deleted");
     eventually("presence is known", || scene.presence_of("runs")[0].0 == Presentness::Connected)
         .await;
+
     let reasons = || {
         let master = &scene.masters[0];
         let view = crate::watch::job_view(
@@ -87,12 +92,14 @@ async fn every_missing_answer_has_its_reason() {
             jid,
             &crate::watch::Returns::All(1 << 20),
         );
+
         let view = view.expect("readable").expect("held");
         view.missing
             .iter()
             .map(|missing| format!("{}: {}", missing.minion, missing.reason))
             .collect::<Vec<_>>()
     };
+
     assert_eq!(
         reasons(),
         [
@@ -102,6 +109,7 @@ async fn every_missing_answer_has_its_reason() {
             "runs: delivered, still running",
         ]
     );
+
     tokio::time::sleep(Duration::from_secs(11)).await;
     scene.masters[0].consensus.apply(Command::Tick, None).applied.expect("time passes");
     assert_eq!(
@@ -118,11 +126,13 @@ async fn every_missing_answer_has_its_reason() {
 #[tokio::test(start_paused = true)]
 async fn events_have_salts_tags() {
     use futures::StreamExt;
+
     let scene = Scene::new(1).await;
     let mut events = Box::pin(scene.masters[0].watch.events(None));
     let (mut minion, _) = scene.join(0, "web-1").await;
     let jid = scene.submit(0, "*", 60_000).await;
     minion.call(Call::Accept(vec![jid])).await.1.expect("accepted");
+
     let outcome = saltern_wire::job::Outcome {
         kind: saltern_wire::job::OutcomeKind::Finished,
         success: true,
@@ -130,9 +140,11 @@ async fn events_have_salts_tags() {
         value: true.into(),
         duration_ms: 1,
     };
+
     let parts = saltern_wire::job::ReturnPart::split(jid, &outcome).expect("small");
     minion.call(Call::Return(parts)).await.1.expect("recorded");
     let mut seen = BTreeMap::new();
+
     // What is applied and who is present are told by two sources: nothing says which of them comes
     // first.
     let done = format!("salt/job/{jid}/done");
@@ -144,12 +156,14 @@ async fn events_have_salts_tags() {
             .expect("open");
         seen.entry(event.tag.clone()).or_insert(event);
     }
+
     let new = &seen[&format!("salt/job/{jid}/new")];
     assert_eq!(
         (&new.data["fun"], &new.data["tgt"], &new.data["tgt_type"]),
         (&"test.ping".into(), &"*".into(), &"glob".into())
     );
     assert_eq!(new.data["minions"], serde_json::json!(["web-1"]));
+
     let ret = &seen[&format!("salt/job/{jid}/ret/web-1")];
     assert_eq!(
         (&ret.data["return"], &ret.data["fun"], &ret.data["cmd"]),

@@ -174,12 +174,14 @@ async fn start(
         entropy: Arc::new(SystemEntropy),
         disk: Arc::new(SystemDisk),
     };
+
     let tasks = TaskTracker::new();
     let cancel = CancellationToken::new();
     let replica = consensus.replica();
     let presence = Presence::new(Arc::clone(&replica), io.clone());
     peers.lock().insert(MasterId(number), presence.clone());
     presence.start(Arc::new(Direct(Arc::clone(peers), MasterId(number))), &tasks, cancel.clone());
+
     let rejections = RejectionLog::new(Arc::clone(&io.clock));
     let inbox = Inbox::start(
         Arc::clone(&replica),
@@ -188,6 +190,7 @@ async fn start(
         &tasks,
         &cancel,
     );
+
     let inner =
         io.transport.fanout(&Address::new(format!("m{number}"), 4505)).await.expect("a free port");
     let lossy = Arc::new(AtomicBool::new(false));
@@ -197,6 +200,7 @@ async fn start(
     let publisher = SharedPublisher::new(publisher);
     let listener =
         io.transport.listen(&Address::new(format!("m{number}"), 4506)).await.expect("a free port");
+
     let parts = Parts {
         file_server: None,
         pillar: None,
@@ -213,8 +217,10 @@ async fn start(
         rejections: Arc::clone(&rejections),
         connections_max,
     };
+
     let sessions = Sessions::start(parts, listener, &tasks, cancel.clone());
     publish::start(Arc::clone(&replica), io, publisher, sessions.clone(), &tasks, cancel.clone());
+
     let jobs = Jobs::signing_with(Arc::clone(&replica), CLUSTER, Arc::new(master_key(number)));
     let watch = Watch::new(replica, presence.clone(), Arc::clone(&rejections));
     Master {
@@ -294,6 +300,7 @@ impl Minion {
         let within = Duration::from_secs(5);
         let mut session =
             Dialled::open(link, &credentials, &SystemEntropy, within).await.expect("a real master");
+
         let attach = Attach {
             version: "1.0".into(),
             incarnation,
@@ -304,6 +311,7 @@ impl Minion {
             level: saltern_wire::level::LEVEL,
             agent: Default::default(),
         };
+
         session.sender.send(&ToMaster::Attach(attach)).await.expect("it listens");
         Self { session, sequence: 0 }
     }
@@ -406,6 +414,7 @@ impl Minion {
         let sequence = self.sequence;
         let call = ToMaster::Call { sequence, deadline_ms: 10_000, call };
         self.session.sender.send(&call).await.expect("it listens");
+
         self.until(|message| {
             let ToMinion::Reply { sequence: answered, revision, result } = message else {
                 return None;

@@ -23,13 +23,16 @@ async fn a_standby_session_gets_nothing_and_is_not_in_presence_until_it_is_neede
     let (works, _) = scene.join(0, "web-1").await;
     let mut waits = scene.open_standby(1, "web-1", 1).await;
     assert!(matches!(waits.key_status().await, KeyStatus::Accepted { .. }));
+
     let jid = scene.submit(0, "*", 60_000).await;
     assert!(waits.quiet(Duration::from_secs(10), is_work).await);
     assert!(waits.ping().await);
+
     let here = (saltern_wire::api::Presence::Connected, Some(MasterId(1)));
     eventually("it is seen where it works", || scene.presence_of("web-1") == [here, here]).await;
     let counts = scene.masters[1].sessions.roster().counts();
     assert_eq!(counts, Counts { attached: 1, accepted: 0, standby: 1 });
+
     let refused = waits.call(Call::Accept(vec![jid])).await.1;
     assert_eq!(refused, Err(CallError::NotAccepted), "it makes no calls while it waits");
     drop(works);
@@ -41,6 +44,7 @@ async fn a_standby_session_gets_nothing_and_is_not_in_presence_until_it_is_neede
         "what it owes is offered at once"
     );
     assert_eq!(waits.call(Call::Accept(vec![jid])).await.1, Ok(Answer::Done));
+
     let there = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
     eventually("it is seen where it works now", || scene.presence_of("web-1") == [there, there])
         .await;
@@ -55,6 +59,7 @@ async fn a_standby_session_gets_nothing_and_is_not_in_presence_until_it_is_neede
 #[tokio::test(start_paused = true)]
 async fn a_session_that_waits_does_not_keep_the_seat_of_a_dead_one_that_it_replaces() {
     let scene = Scene::new(2).await;
+
     // The link to the first master is a black hole: that one does not know yet that its session is
     // dead.
     let (_dead, _) = scene.join(0, "web-1").await;
@@ -109,21 +114,25 @@ async fn sessions_that_wait_leave_room_behind_the_proxy_that_the_operator_chose(
     for number in 0..10 {
         works.push(scene.join(0, &format!("web-{number}")).await);
     }
+
     let mut waits = Vec::new();
     for number in 0..8 {
         let mut minion = scene.open_standby(1, &format!("web-{number}"), 1).await;
         minion.key_status().await;
         waits.push(minion);
     }
+
     let mut late = scene.open_standby(1, "web-8", 1).await;
     assert!(
         late.dismissed().await.contains("keeps its places"),
         "a quarter of the ten connections stays free"
     );
+
     // Two that work come: the second one takes a place that has to be free for those who follow.
     let roster = scene.masters[1].sessions.roster();
     let (_first, _) = scene.join(1, "db-1").await;
     assert_eq!(roster.counts(), Counts { attached: 9, accepted: 1, standby: 8 });
+
     let (_second, _) = scene.join(1, "db-2").await;
     eventually("one that waits has gone", || {
         roster.counts() == Counts { attached: 9, accepted: 2, standby: 7 }
@@ -160,11 +169,13 @@ async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
             .await,
         "once"
     );
+
     assert_eq!(
         scene.masters[1].sessions.dispatch(&[ordinal], to),
         [(ordinal, Dispatch::Absent)],
         "it is not there"
     );
+
     // It reaches the other master, and leaves the first one then.
     let role = SessionRole::Primary { moved: Some(MoveReason::Asked) };
     let mut there = Minion::attach_as(&scene.network, 1, "web-1", key_of("web-1"), 1, role).await;
@@ -172,6 +183,7 @@ async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
     drop(minion);
     let here = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
     eventually("it is seen where it went", || scene.presence_of("web-1") == [here, here]).await;
+
     let mut tags = Vec::new();
     let moved = loop {
         let next = tokio::time::timeout(Duration::from_secs(60), events.next()).await;
@@ -181,6 +193,7 @@ async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
         }
         tags.push(event.tag);
     };
+
     assert_eq!(moved.as_array().map(Vec::len), Some(1), "{moved}");
     assert_eq!(moved[0]["id"], "web-1");
     assert!(
@@ -215,9 +228,11 @@ async fn while_the_minions_of_a_dead_master_change_over_answers_give_way_and_pin
     busy.tell(ToMaster::Ping { sequence: 99, round_trip_us: None }).await;
     let pong = |message: &ToMinion| matches!(message, ToMinion::Pong { .. });
     assert!(busy.quiet(Duration::from_millis(500), pong).await, "nothing more is read from it");
+
     idle.ping().await;
     for _ in 0..1_000 {
         shared.failover_priority.handle_seated();
     }
+
     assert!(!busy.quiet(Duration::from_millis(500), pong).await, "all are seated: it goes on");
 }

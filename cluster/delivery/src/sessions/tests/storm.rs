@@ -49,6 +49,7 @@ async fn come(
             Err(error) => panic!("{name}: {error}"),
         }
     };
+
     let mut minion = Minion { session, sequence: 0 };
     let attach = Attach {
         version: "1.0".into(),
@@ -60,6 +61,7 @@ async fn come(
         level: 1,
         agent: Default::default(),
     };
+
     minion.session.sender.send(&ToMaster::Attach(attach)).await.expect("it listens");
     minion.granted().await;
     (dialled, clock.monotonic())
@@ -73,6 +75,7 @@ async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
     for name in &names {
         master.consensus.enrol(&id(name), &key_of(name));
     }
+
     // What an operator allows is looked at ten times a second.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let clock: Arc<dyn saltern_wire::io::Clock> = Arc::new(master.consensus.clock());
@@ -81,12 +84,15 @@ async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
     for name in names {
         fleet.spawn(come(scene.network.clone(), Arc::clone(&clock), name));
     }
+
     let mut attached = Vec::new();
     while let Some(minion) = fleet.join_next().await {
         attached.push(minion.expect("no minion failed"));
     }
+
     assert!(attached.iter().all(|(dialled, _)| *dialled <= 2), "once to ask and once at its slot");
     let took = attached.iter().map(|(_, at)| at.saturating_sub(began)).max().expect("some");
+
     // 50 at once, then 50 a second.
     assert!((2_900..=3_500).contains(&took.as_millis()), "{took:?}");
     let queue = master.sessions.queue();
@@ -106,6 +112,7 @@ async fn minions_are_told_to_spread_for_no_longer_than_an_operator_wants() {
     for number in 0..3 {
         minions.push(scene.join(0, &format!("web-{number}")).await);
     }
+
     let set = |name: &str, value: u64| {
         let command = SettingsCommand::Set { name: name.into(), value: value.into() };
         master.consensus.apply(Command::Settings(command), None).applied.expect("a setting");
@@ -117,6 +124,7 @@ async fn minions_are_told_to_spread_for_no_longer_than_an_operator_wants() {
         2_000,
         "one at once, and two wait for their second"
     );
+
     set("reconnect_window_ms_max", 500);
     assert_eq!(master.sessions.reconnect_window().as_millis(), 500);
     set("reconnect_window_ms_max", 0);
@@ -130,6 +138,7 @@ async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
     master.consensus.enrol(&id("web-1"), &key_of("web-1"));
     tokio::time::sleep(Duration::from_secs(1)).await;
     let mut notices = master.rejections.subscribe();
+
     // One host that comes again and again, says its first word, and leaves.
     for _ in 0..1_500 {
         let mut link =
@@ -141,11 +150,13 @@ async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
         drop(link);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+
     let told = notices.try_recv().expect("the source is named");
     assert_eq!(
         (told.data["kind"].as_str(), told.data["who"].as_str()),
         (Some("slots_wasted"), Some("rogue"))
     );
+
     let (dialled, _) =
         come(scene.network.clone(), Arc::new(master.consensus.clock()), "web-1".into()).await;
     assert_eq!(dialled, 1, "there was room: {:?}", master.sessions.queue());

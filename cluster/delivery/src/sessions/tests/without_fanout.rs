@@ -39,6 +39,7 @@ async fn wide_jobs_go_through_the_session_until_the_minion_reaches_the_fanout() 
     // The master confirms at once, and offers the job that the minion has missed.
     let missed = scene.submit(0, "*", 600_000).await;
     assert!(minions[0].quiet(moment, is_offer).await, "the job went over the fan-out");
+
     minions[0].say(report(Some("refused"))).await;
     assert!(!minions[0].quiet(moment, is_keepalive).await);
     assert_eq!(minions[0].offered().await.job.peek().expect("readable").jid, missed);

@@ -66,6 +66,7 @@ impl FirstMaster {
             &SystemClock::new(),
         )
         .expect("bootstrapped");
+
         let first_master = Self {
             state: Tables::open(
                 Arc::new(MemoryEngine::new()),
@@ -78,6 +79,7 @@ impl FirstMaster {
             overtake: Mutex::new(None),
             effects: broadcast::Sender::new(16),
         };
+
         let proposal = pending(&SystemDisk, dir).expect("read").expect("there");
         first_master.apply(proposal).applied.expect("a fresh truth");
         Arc::new(first_master)
@@ -117,9 +119,11 @@ impl FirstMaster {
             .await
             .expect("a retry");
         assert_eq!(view, again, "a retry prints the same token");
+
         let mut token = token::read(&view.token).expect("whole");
         assert_eq!(token.addresses, [self.credentials.endpoints.api.clone()]);
         assert_eq!(token.ca_fingerprint, self.credentials.ca_fingerprint());
+
         token.addresses = addresses;
         token::write(&token)
     }
@@ -161,11 +165,13 @@ impl Replica for FirstMaster {
             command,
             actor: None,
         };
+
         let racing = matches!(command, Command::Master(MasterCommand::Plan { .. }));
         let overtaking = self.overtake.lock().take_if(|_| racing);
         if let Some(overtaking) = overtaking {
             self.apply(proposal(None, overtaking)).applied.expect("it came first");
         }
+
         Ok(self.apply(proposal(request, command)))
     }
 }
@@ -190,6 +196,7 @@ async fn answer(
         grant::issue(&*first_master, &first_master.credentials, &applicant, Some(name))
             .await
             .map_err(refused)?;
+
     let as_of = first_master.state.time();
     Ok(Json(Answer {
         revision,
@@ -208,6 +215,7 @@ pub(super) async fn serve(
 ) -> Address {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
+
     let router =
         Router::new().route("/v1/cluster/join", post(answer)).with_state(Arc::clone(first_master));
     let config = Arc::new(tls::api_server(&first_master.credentials).expect("TLS"));
@@ -238,6 +246,7 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
     let tasks = TaskTracker::new();
     let stop = CancellationToken::new();
     let address = serve(&first_master, &tasks, &stop).await;
+
     // The first address is dead: the second one answers.
     let addresses = vec![Address::new("127.0.0.1", 1), address];
     let token = first_master.token(2, addresses).await;
@@ -259,6 +268,7 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
             "tls.pem"
         ]
     );
+
     let master_list = first_master.master_list();
     let states: Vec<_> = master_list
         .masters
@@ -335,6 +345,7 @@ async fn a_join_changes_nothing_about_a_master_that_serves() {
     };
     let joiner = joiner_of(home.path(), "m2", &own);
     ask(joiner.clone()).await.expect("granted");
+
     // It moved before it ever ran.
     let moved = Joiner {
         region: "us".into(),
@@ -348,6 +359,7 @@ async fn a_join_changes_nothing_about_a_master_that_serves() {
     // It has caught up: its own key and token change nothing any more.
     next.version += 1;
     next.masters[1].state = MasterState::Active;
+
     let command = Command::Master(MasterCommand::MasterList {
         master_list: first_master.authority().sign_master_list(&next),
     });
@@ -367,6 +379,7 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
     let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
     let token = token::read(&first_master.token(1, Vec::new()).await).expect("whole");
+
     let own = Identity::from_seed([5; 32]);
     let joiner = joiner_of(home.path(), "m2", &own);
     let ask = async |joiner: &Joiner, identity: &Identity, secret: &JoinSecret, name| {
@@ -380,6 +393,7 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
         )
         .await
     };
+
     let (first, _) = ask(&joiner, &own, &token.secret, 11).await.expect("granted");
     let (again, _) = ask(&joiner, &own, &token.secret, 12).await.expect("granted again");
     assert_eq!((first.master, &first.master_list), (again.master, &again.master_list));
@@ -413,10 +427,12 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
             "{failure}"
         );
     }
+
     // What strangers try is refused before it becomes an entry: a guessed token, and the public key
     // of a master without its secret half, also by a joiner that has a good token. The holder of
     // the key needs the token that it came with.
     let before = *first_master.next.lock();
+
     let stranger = Identity::from_seed([6; 32]);
     let guess = JoinSecret("00".repeat(16));
     for (joiner, identity, secret) in [
@@ -428,6 +444,7 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
         let failure = ask(joiner, identity, secret, 14).await.expect_err("a stranger");
         assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
     }
+
     assert_eq!(*first_master.next.lock(), before, "the log did not grow");
     for (ttl_ms, uses) in [(0, 1), (grant::TOKEN_TTL_MS_MAX + 1, 1), (1, 0)] {
         let wanted = JoinTokenRequest { ttl_ms, uses };

@@ -59,6 +59,7 @@ fn init_makes_a_directory_that_run_can_start_from() {
         let mode = std::fs::metadata(dir.join(&name)).expect("metadata").permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{name}");
     }
+
     assert_eq!(std::fs::metadata(&dir).expect("metadata").permissions().mode() & 0o777, 0o700);
     let token = api_token(&SystemDisk, &dir.join("api.token")).expect("read").expect("there");
     assert_eq!(token.len(), 64);
@@ -70,6 +71,7 @@ fn init_makes_a_directory_that_run_can_start_from() {
     else {
         panic!("the first command bootstraps the cluster")
     };
+
     assert!(settings.auto_accept, "the configuration seeds the settings");
     let authority = saltern_store::view::CertificateAuthority {
         public_key: ca,
@@ -77,9 +79,11 @@ fn init_makes_a_directory_that_run_can_start_from() {
         certificate_pem: "".into(),
     };
     assert_eq!(credentials.ring.in_force(&authority), Some(credentials.state_secret.clone()));
+
     let (_, whole) =
         credentials.shares.newest().expect("the first master holds all of the CA's key");
     assert_eq!(Share::from_bytes(&whole).expect("a share").public_key(), ca);
+
     let master_list = master_list.verify(&ca).expect("signed");
     let states: Vec<_> =
         master_list.masters.iter().map(|master| (master.id, master.state)).collect();
@@ -133,6 +137,7 @@ fn a_directory_that_cannot_be_made_leaves_no_trace() {
     let dir = home.path().join("master");
     let mut config = config(&dir);
     config.api_token_file = home.path().join("file/token");
+
     let bootstrapped = init(
         &config,
         RootKey::draw(&SystemEntropy),
@@ -140,6 +145,7 @@ fn a_directory_that_cannot_be_made_leaves_no_trace() {
         &SystemEntropy,
         &SystemClock::new(),
     );
+
     let error = bootstrapped.expect_err("no token file").to_string();
     assert!(error.contains("file/token"), "{error}");
     assert_eq!(names(home.path()), ["file"]);
@@ -163,6 +169,7 @@ fn a_token_survives_the_clipboard() {
 #[test]
 fn a_damaged_token_is_named_before_any_master_is_asked() {
     use token::TokenError;
+
     let text = token::write(&token());
     assert_eq!(token::read(" \n"), Err(TokenError::Empty));
     assert_eq!(
@@ -174,6 +181,7 @@ fn a_damaged_token_is_named_before_any_master_is_asked() {
     for cut in 1..text.len() {
         assert_eq!(token::read(&text[..cut]), Err(TokenError::Damaged), "cut at {cut}");
     }
+
     for at in 0..text.len() {
         let other = if text.as_bytes()[at] == b'A' { "B" } else { "A" };
         let bent = format!("{}{other}{}", &text[..at], &text[at + 1..]);

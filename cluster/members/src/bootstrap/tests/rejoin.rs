@@ -56,6 +56,7 @@ impl MeshService for Peer {
             }
             Err(refusal) => Err(refusal),
         };
+
         let lost = |left: usize| left.checked_sub(1);
         if self.lost.fetch_update(Ordering::SeqCst, Ordering::SeqCst, lost).is_ok() {
             return Response::Failed("the answer was lost".into());
@@ -79,6 +80,7 @@ struct Stage {
 impl Stage {
     async fn new(lost: usize) -> Self {
         let home = tempfile::tempdir().expect("a directory");
+
         // An address of its own for every stage of this process and of others.
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let stage = u8::try_from(STAGES.fetch_add(1, Ordering::SeqCst)).expect("few");
@@ -117,6 +119,7 @@ impl Stage {
             std::fs::create_dir_all(self.dir().join(name)).expect("made");
             std::fs::write(self.dir().join(name).join("rows"), "doubtful").expect("written");
         }
+
         std::fs::write(self.dir().join("mark"), "doubtful").expect("written");
         let since = LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros() + micros);
         let master = MasterId(2);
@@ -145,6 +148,7 @@ impl Stage {
             assert!(!self.dir().join(name).exists(), "{name} stays in the way");
             assert!(rejoined.aside.join(name).exists(), "{name} is gone");
         }
+
         assert!(!rejoined.aside.join("next").exists());
         assert_eq!(self.ids(), [(1, "m1".into()), (master, "m2".into())]);
     }
@@ -170,6 +174,7 @@ async fn a_quarantined_master_comes_back_under_a_fresh_id_and_keeps_what_was_dou
     let lost = stage.rejoin_on(&SystemDisk).await.expect_err("the answer was lost");
     assert_eq!(lost.exit_code(), 69, "{lost}");
     assert_eq!(stage.ids(), [(1, "m1".into()), (3, "m2".into())]);
+
     let rejoined = stage.rejoin_on(&SystemDisk).await.expect("rejoined");
     stage.require_fresh(&rejoined, 3);
     assert!(rejoined.to_string().contains("log entry 7 is corrupt"), "{rejoined}");
@@ -195,6 +200,7 @@ async fn the_old_key_of_a_replaced_master_brings_nothing_with_what_is_public_of_
     stage.listen().await;
     let old = Credentials::load(&SystemDisk, &stage.dir()).expect("a whole directory");
     stage.rejoin_on(&SystemDisk).await.expect("rejoined");
+
     let first_master = &*stage.peer.first_master;
     let successor = first_master.master_list().master(MasterId(3)).cloned().expect("it came back");
     let joiner = Joiner {
@@ -205,10 +211,12 @@ async fn the_old_key_of_a_replaced_master_brings_nothing_with_what_is_public_of_
         zone: old.zone,
         level: saltern_wire::level::LEVEL,
     };
+
     let request = RejoinRequest::new(old.master, joiner, &old.identity);
     let Err(failure) = grant::examine_rejoin(first_master, old.master, &request) else {
         panic!("it was let in")
     };
+
     assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
     stage.stop.cancel();
 }
@@ -255,6 +263,7 @@ impl Disk for Ending {
 async fn a_rejoin_that_ends_anywhere_goes_on_when_it_is_asked_again_and_takes_one_id() {
     let stage = Stage::new(0).await;
     stage.listen().await;
+
     let mut master = 2;
     for writes in 0.. {
         // A time of its own, a second apart: the directory aside is named after it.
@@ -262,6 +271,7 @@ async fn a_rejoin_that_ends_anywhere_goes_on_when_it_is_asked_again_and_takes_on
         let ended =
             stage.rejoin_on(&Ending(AtomicUsize::new(usize::try_from(writes).expect("few")))).await;
         master += 1;
+
         match ended {
             Ok(rejoined) => {
                 stage.require_fresh(&rejoined, master);
@@ -274,7 +284,9 @@ async fn a_rejoin_that_ends_anywhere_goes_on_when_it_is_asked_again_and_takes_on
                 stage.require_fresh(&rejoined, master);
             }
         }
+
         assert!(writes < 40, "it never gets to its end");
     }
+
     stage.stop.cancel();
 }

@@ -39,6 +39,7 @@ impl MeshTransport for GuardedMesh {
                 .get(&master)
                 .is_some_and(|link_faults| link_faults.holds_in || link_faults.holds_out)
         };
+
         // The caller has a deadline of its own.
         self.drill.pass(held).await;
         let link = self.inner.dial(master, address).await?;
@@ -67,6 +68,7 @@ impl MeshListener for GuardedListener {
 fn guard(link: Link, peer: MasterId, drill: &Drill) -> Link {
     let Link { sender, receiver, peer: address } = link;
     let receiver = Receiver { inner: receiver, held: None, peer, drill: drill.clone() };
+
     let sender = Sender {
         link_faults: Forwarding::Short(sender),
         peer,
@@ -90,6 +92,7 @@ impl LinkReceiver for Receiver {
         if self.held.is_none() {
             self.held = Some(self.inner.recv().await?);
         }
+
         let peer = self.peer;
         self.drill
             .pass(|suffering| {
@@ -132,6 +135,7 @@ impl LinkSender for Sender {
                 suffering.links.get(&peer).is_some_and(|link_faults| link_faults.holds_out)
             })
             .await;
+
         let delay = self.drill.delay_to(peer);
         if delay > Duration::ZERO
             && let Forwarding::Short(_) = self.link_faults
@@ -144,10 +148,12 @@ impl LinkSender for Sender {
             tokio::spawn(carry(inner, due, self.drill.clone()));
             self.link_faults = Forwarding::Long(link_faults);
         }
+
         let closed = |peer: &str| TransportError::Closed {
             peer: peer.into(),
             cause: "the link broke".into(),
         };
+
         match &mut self.link_faults {
             Forwarding::Short(inner) => inner.send(message).await,
             // A link that was slow once stays in order: later messages go behind the earlier ones.

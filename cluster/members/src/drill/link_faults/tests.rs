@@ -74,18 +74,21 @@ async fn what_a_cut_holds_back_arrives_in_order_when_it_ends() {
         .expect("it still hears")
         .expect("open");
     assert_eq!(&heard[..], b"heard");
+
     let said = tokio::spawn(async move {
         for word in ["2", "3"] {
             link.sender.send(Bytes::from_static(word.as_bytes())).await.expect("open");
         }
         link
     });
+
     assert!(tokio::time::timeout(MEANWHILE, arrives.recv()).await.is_err(), "nothing gets out");
     drill.with(|active_faults, now| active_faults.revert("d", now)).expect("it has the lease");
     for word in ["2", "3"] {
         let arrived = tokio::time::timeout(SOON, arrives.recv()).await.expect("it goes on");
         assert_eq!(arrived.as_deref(), Some(word.as_bytes()));
     }
+
     said.await.expect("said");
 }
 
@@ -98,6 +101,7 @@ async fn a_cancelled_wait_for_what_a_cut_holds_back_loses_nothing_and_the_dead_m
         tokio::time::timeout(MEANWHILE, link.receiver.recv()).await.is_err(),
         "it hears nothing"
     );
+
     let stop = tokio_util::sync::CancellationToken::new();
     let following = tokio::spawn(drill.clone().follow(stop.clone()));
     let heard = tokio::time::timeout(SOON, link.receiver.recv())
@@ -106,6 +110,7 @@ async fn a_cancelled_wait_for_what_a_cut_holds_back_loses_nothing_and_the_dead_m
         .expect("open");
     assert_eq!(&heard[..], b"word");
     assert_eq!(drill.with(|active_faults, _| active_faults.reverted_alone()), 1);
+
     stop.cancel();
     following.await.expect("it ends");
 }
@@ -118,10 +123,12 @@ async fn a_slow_link_delays_every_message_by_the_same_and_keeps_their_order() {
     for number in 0..20_u8 {
         link.sender.send(Bytes::copy_from_slice(&[number])).await.expect("open");
     }
+
     assert!(
         drill.now() - began < Duration::from_secs(3),
         "they are in flight together, not one after the other"
     );
+
     drill.with(|active_faults, now| active_faults.revert("d", now)).expect("it has the lease");
     link.sender.send(Bytes::copy_from_slice(&[20])).await.expect("open");
     for number in 0..21_u8 {

@@ -35,6 +35,7 @@ impl Absences {
         if self.looked.is_some_and(|looked| now.saturating_sub(looked) > OWN_GAP_MAX) {
             self.since.clear();
         }
+
         self.looked = Some(now);
         self.since.retain(|id, _| members.contains(id) && !reachable.contains(id));
         for id in members.difference(reachable) {
@@ -65,6 +66,7 @@ pub fn replacement(
     if !settings.auto_replace {
         return None;
     }
+
     let patience = Duration::from_secs(settings.auto_replace_seconds);
     let is_gone = |record: &&MasterRecord| {
         record.role == Role::Voter
@@ -76,6 +78,7 @@ pub fn replacement(
         let matched = view.group.matched.get(&record.id).copied().flatten();
         matched.is_some_and(|index| index + LAG_MAX >= view.group.last_log)
     };
+
     let fits = |record: &&MasterRecord| {
         view.group.learners.contains(&record.id)
             && view.reachable.contains(&record.id)
@@ -84,6 +87,7 @@ pub fn replacement(
             && record.state == MasterState::Active
             && keeps_up(record)
     };
+
     // One that was to vote all along, and found no place, goes before one that an operator keeps as
     // a learner.
     let successor = view
@@ -99,8 +103,10 @@ pub fn replacement(
     if answer < majority(after.len()) || answer < cast::saturating::<usize>(settings.min_voters) {
         return None;
     }
+
     let mut next = view.master_list.clone();
     next.version += 1;
+
     for record in &mut next.masters {
         if record.id == gone.id {
             record.role = Role::Learner;
@@ -108,6 +114,7 @@ pub fn replacement(
             record.role = Role::Voter;
         }
     }
+
     let told = format!(
         "{} has been out of reach for {} s: {} votes in its place (both in region {})",
         gone.name, settings.auto_replace_seconds, successor.name, gone.region

@@ -17,6 +17,7 @@ fn replaced(settings: &Settings, seconds: u32, wanted: &MasterList) -> Option<Ve
     for at in 0..=seconds {
         absences.handle_look(&group.voters, &alive, SECOND * at);
     }
+
     let view = View {
         own: MasterId(1),
         master_list: wanted,
@@ -24,6 +25,7 @@ fn replaced(settings: &Settings, seconds: u32, wanted: &MasterList) -> Option<Ve
         reachable: &alive,
         far: &ids(&[]),
     };
+
     let (next, _) = replacement(&view, settings, &absences, SECOND * seconds)?;
     assert_eq!(next.version, wanted.version + 1);
     Some(next.masters.iter().map(|master| (master.id.0, master.role)).collect())
@@ -41,6 +43,7 @@ fn a_dead_voter_gives_its_vote_to_a_learner_of_its_region_and_only_if_wanted() {
         None,
         "three would answer"
     );
+
     let mut elsewhere = wanted;
     set(&mut elsewhere, 4, |master| master.region = "us".into());
     assert_eq!(replaced(&settings(), 60, &elsewhere), None, "it is of another region");
@@ -53,9 +56,11 @@ fn absence_counts_anew_after_one_answer_or_a_stall_of_the_leader() {
     let mut absences = Absences::default();
     (0..=30).for_each(|at| absences.handle_look(&all, &alive, SECOND * at));
     assert_eq!(absences.lasting(MasterId(2), SECOND * 30), Some(SECOND * 30));
+
     absences.handle_look(&all, &all, SECOND * 31);
     absences.handle_look(&all, &alive, SECOND * 32);
     assert_eq!(absences.lasting(MasterId(2), SECOND * 33), Some(SECOND));
+
     absences.handle_look(&all, &alive, SECOND * 600);
     assert_eq!(
         absences.lasting(MasterId(2), SECOND * 600),

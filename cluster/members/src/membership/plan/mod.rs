@@ -63,6 +63,7 @@ impl Situation<'_> {
             Err(_) if change == MemberChange::Remove => return Ok(self.removed_before(wanted)),
             Err(error) => return Err(error),
         };
+
         let mut draft = Draft::of(self, change, subject);
         match change {
             MemberChange::Promote => draft.promote(),
@@ -71,6 +72,7 @@ impl Situation<'_> {
             MemberChange::Drain => draft.drain(),
             MemberChange::Undrain => draft.undrain(),
         }
+
         Ok(draft.finish())
     }
 
@@ -116,6 +118,7 @@ impl Situation<'_> {
             voters: (names.clone(), names),
             tolerance: (tolerance, tolerance),
         };
+
         Plan { view, next: None }
     }
 }
@@ -147,6 +150,7 @@ impl<'a> Draft<'a> {
         if subject.role == Role::Voter && votes {
             return;
         }
+
         let wanted =
             self.situation.master_list.masters.iter().filter(|master| master.role == Role::Voter);
         let others = wanted.filter(|master| master.id != subject.id).count();
@@ -157,6 +161,7 @@ impl<'a> Draft<'a> {
             );
             return self.refuse(cause);
         }
+
         if !self.situation.reachable.contains(&subject.id) {
             let before = self.tolerance_before();
             let cause = format!(
@@ -167,15 +172,18 @@ impl<'a> Draft<'a> {
             );
             return self.refuse(cause);
         }
+
         self.after.insert(subject.id);
         match self.situation.lag.get(&subject.id) {
             Some(lag) if *lag <= LAG_MAX => {}
             Some(lag) => self.steps.push(format!("{name} catches up: it lacks {lag} entries")),
             None => self.steps.push(format!("{name} catches up; its progress is not known yet")),
         }
+
         if self.situation.lack_files.contains(&subject.id) {
             self.steps.push(format!("{name} fetches the revisions of files that it lacks"));
         }
+
         self.steps.push(format!("{name} votes"));
         if self.after.len().is_multiple_of(2) {
             let even = self.after.len();
@@ -185,6 +193,7 @@ impl<'a> Draft<'a> {
                  an odd number is better"
             ));
         }
+
         // Repeating the request while the learner catches up changes nothing.
         if subject.role != Role::Voter {
             self.replace(|record| record.role = Role::Voter);
@@ -197,10 +206,12 @@ impl<'a> Draft<'a> {
         if subject.role == Role::Learner && !self.situation.voters.contains(&subject.id) {
             return;
         }
+
         self.after.remove(&subject.id);
         if !self.bears("demoted") {
             return;
         }
+
         self.hand_over();
         self.steps.push(format!(
             "{name} votes no more; it stays as a learner that publishes, \
@@ -215,15 +226,18 @@ impl<'a> Draft<'a> {
         let subject = self.subject;
         let name = &self.subject.name;
         self.after.remove(&subject.id);
+
         if self.situation.master_list.masters.len() == 1 {
             return self.refuse(format!(
                 "{name} is the only master: without it there is no cluster. \
                  Let another one join first"
             ));
         }
+
         if !self.bears("removed") {
             return;
         }
+
         self.hand_over();
         self.steps.push(format!(
             "the master list that minions obey no longer names {name}: it is no longer trusted"
@@ -231,10 +245,12 @@ impl<'a> Draft<'a> {
         if self.situation.voters.contains(&subject.id) {
             self.steps.push(format!("{name} leaves the voters"));
         }
+
         if self.situation.reachable.contains(&subject.id) {
             let minions = self.situation.minions.get(&subject.id).copied().unwrap_or(0);
             self.steps
                 .push(format!("{name} ends by itself; its {minions} minions go to other masters"));
+
             if minions > 0 && subject.state != MasterState::Draining {
                 self.warnings.push(format!(
                     "{minions} minions are attached to {name}: drain it first to move them one by \
@@ -246,6 +262,7 @@ impl<'a> Draft<'a> {
                 "{name} does not answer; when it comes back it is refused, and ends"
             ));
         }
+
         self.steps.push(
             "the remaining masters get a new state secret; join tokens that were not used yet end"
                 .into(),
@@ -267,11 +284,13 @@ impl<'a> Draft<'a> {
             }
             MasterState::Active => {}
         }
+
         let takes = |record: &&MasterRecord| {
             record.id != subject.id
                 && record.state == MasterState::Active
                 && self.situation.reachable.contains(&record.id)
         };
+
         if !self.situation.master_list.masters.iter().any(|record| takes(&record)) {
             let cause = format!(
                 "no other master is active and answers: the minions of {name} would have nowhere \
@@ -279,6 +298,7 @@ impl<'a> Draft<'a> {
             );
             return self.refuse(cause);
         }
+
         self.hand_over();
         let minions = self.situation.minions.get(&subject.id).copied().unwrap_or(0);
         self.steps.push(format!(
@@ -307,6 +327,7 @@ impl<'a> Draft<'a> {
         let all = self.after.len();
         let need = majority(self.after.len());
         let answer = self.after.intersection(&self.situation.reachable).count();
+
         if all == 0 {
             self.refuse(format!(
                 "{name} is the only voter: without it nothing commits. \
@@ -314,6 +335,7 @@ impl<'a> Draft<'a> {
             ));
             return false;
         }
+
         if answer < need {
             let dead = self.after.difference(&self.situation.reachable).copied();
             let silent = self.situation.names(dead).join(", ");
@@ -325,8 +347,10 @@ impl<'a> Draft<'a> {
             ));
             return false;
         }
+
         let lagging =
             self.situation.names(self.after.intersection(&self.situation.lack_files).copied());
+
         // A master that lags itself may go while another voter has everything: it may be the one
         // that cannot catch up.
         let enough = if self.situation.lack_files.contains(&self.subject.id) { 1 } else { need };
@@ -339,6 +363,7 @@ impl<'a> Draft<'a> {
             ));
             return false;
         }
+
         if self.tolerance_after() < self.tolerance_before() {
             let before = self.tolerance_before();
             let after = self.tolerance_after();
@@ -346,6 +371,7 @@ impl<'a> Draft<'a> {
                 "the cluster bears the loss of {after} more voters instead of {before}"
             ));
         }
+
         true
     }
 
@@ -399,6 +425,7 @@ impl<'a> Draft<'a> {
             voters: (before, self.situation.names(self.after)),
             tolerance,
         };
+
         Plan { view, next }
     }
 }

@@ -37,6 +37,7 @@ fn what_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
             "{cause}"
         );
     }
+
     let plan = planned(&one_dead, MemberChange::Remove, "m3");
     assert_eq!(plan.view.tolerance, (0, 0));
     assert_eq!(plan.next.expect("the dead one may go").masters.len(), 2);
@@ -50,6 +51,7 @@ fn what_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
         refused(&planned(&situation(&one, &[1], &[1]), MemberChange::Remove, "m1"))
             .contains("only master")
     );
+
     let with_learner = master_list(&[1], &[2]);
     assert!(
         refused(&planned(&situation(&with_learner, &[1], &[1, 2]), MemberChange::Remove, "m1"))
@@ -66,11 +68,13 @@ fn the_way_up_and_down_says_what_the_cluster_bears() {
         (up.view.tolerance, up.view.voters.1.len(), up.view.master_list),
         ((1, 2), 5, (1, 7))
     );
+
     let next = up.next.expect("a directory");
     assert_eq!(
         (next.version, next.master(MasterId(5)).map(|master| master.role)),
         (8, Some(Role::Voter))
     );
+
     let down = planned(&all, MemberChange::Demote, "m1");
     assert_eq!(down.view.tolerance, (1, 1));
     assert!(down.view.steps[0].contains("hands leadership over first"), "{:?}", down.view.steps);
@@ -81,6 +85,7 @@ fn a_voter_that_does_not_answer_and_a_sixth_one_are_refused() {
     let wanted = master_list(&[1, 2], &[3]);
     let plan = planned(&situation(&wanted, &[1, 2], &[1, 2]), MemberChange::Promote, "3");
     assert!(refused(&plan).contains("m3 does not answer"), "{plan:?}");
+
     let full = master_list(&[1, 2, 3, 4, 5], &[6]);
     let plan = planned(
         &situation(&full, &[1, 2, 3, 4, 5], &[1, 2, 3, 4, 5, 6]),
@@ -94,6 +99,7 @@ fn a_voter_that_does_not_answer_and_a_sixth_one_are_refused() {
 fn a_repeated_change_is_done_already() {
     let mut wanted = master_list(&[1, 2], &[3]);
     set(&mut wanted, 2, |master| master.state = MasterState::Draining);
+
     let all = situation(&wanted, &[1, 2], &[1, 2, 3]);
     for (change, master) in [
         (MemberChange::Promote, "m1"),
@@ -108,6 +114,7 @@ fn a_repeated_change_is_done_already() {
             "{change}: {plan:?}"
         );
     }
+
     let error = all.plan(MemberChange::Demote, "m9").expect_err("unknown").to_string();
     assert!(error.contains("m1, m2, m3"), "{error}");
 }

@@ -57,6 +57,7 @@ pub fn bears(voters: &BTreeSet<MasterId>, reachable: &BTreeSet<MasterId>) -> Res
     if !voters.is_empty() && answer >= need {
         return Ok(());
     }
+
     Err(format!(
         "of {} voters that would remain {answer} answer and {need} are needed",
         voters.len()
@@ -83,6 +84,7 @@ pub fn next(view: &View<'_>) -> Result<Option<Step>, String> {
     if view.group.joint {
         return Ok(Some(Step::Settle));
     }
+
     // Removals come first: a voter that is gone for ever only makes the majority larger, so that
     // the group never bears less for its removal than before.
     if let Some(step) = view.let_go()? {
@@ -94,6 +96,7 @@ pub fn next(view: &View<'_>) -> Result<Option<Step>, String> {
     if let Some(step) = view.settle_voters()? {
         return Ok(Some(step));
     }
+
     Ok(view.take_in())
 }
 
@@ -106,6 +109,7 @@ pub fn successor(view: &View<'_>) -> Option<MasterId> {
             && view.keeps_up(**id)
             && view.master_list.master(**id).is_some_and(|record| stays(record))
     };
+
     view.group
         .voters
         .iter()
@@ -133,6 +137,7 @@ impl View<'_> {
         let Some(gone) = members.copied().find(|id| self.master_list.master(*id).is_none()) else {
             return Ok(None);
         };
+
         if gone == self.own {
             // No master that stays may lead: any other voter is better than one that has left.
             let any =
@@ -140,12 +145,14 @@ impl View<'_> {
             let successor = successor(self).or(any.copied()).ok_or("no other voter answers")?;
             return Ok(Some(Step::HandOver { successor, why: "it left the master list" }));
         }
+
         if self.group.voters.contains(&gone) {
             let mut after = self.group.voters.clone();
             after.remove(&gone);
             bears(&after, self.reachable)
                 .map_err(|cause| format!("master {gone} cannot leave the group yet: {cause}"))?;
         }
+
         Ok(Some(Step::Remove(gone)))
     }
 
@@ -176,6 +183,7 @@ impl View<'_> {
         };
         let promoted = self.group.learners.iter().copied().find(|id| room && fit(id));
         let mut voters = self.group.voters.clone();
+
         let name = |id: MasterId| self.name(id);
         let why = match (demoted, promoted) {
             (None, None) => return Ok(None),
@@ -183,6 +191,7 @@ impl View<'_> {
             (Some(old), None) => format!("{} votes no more and stays as a learner", name(old)),
             (Some(old), Some(new)) => format!("{} votes in the place of {}", name(new), name(old)),
         };
+
         demoted.iter().for_each(|old| _ = voters.remove(old));
         voters.extend(promoted);
         bears(&voters, self.reachable)

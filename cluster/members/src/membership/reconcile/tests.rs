@@ -33,6 +33,7 @@ fn a_joiner_becomes_a_learner_then_a_voter_then_active() {
     let mut wanted = master_list(&[1, 2], &[]);
     set(&mut wanted, 2, |master| master.state = MasterState::Joining);
     assert_eq!(look(&wanted, &group(&[1], &[]), &[1]), Ok(Some(Step::AddLearner(MasterId(2)))));
+
     let mut far = group(&[1], &[2]);
     far.matched.insert(MasterId(2), Some(10_000 - LAG_MAX - 1));
     assert_eq!(look(&wanted, &far, &[1, 2]), Ok(None), "it catches up");
@@ -83,6 +84,7 @@ fn a_leader_that_is_to_go_hands_over_to_a_voter_that_keeps_up_answers_and_stays(
         assert_eq!(step(wanted, &group(&[1, 2, 3], &[])), 2);
         assert_eq!(step(wanted, &lagging), 3, "the other one keeps up");
     }
+
     set(&mut demoted, 2, |master| master.state = MasterState::Draining);
     assert_eq!(step(&demoted, &group(&[1, 2, 3], &[])), 3, "the other one stays");
 }
@@ -99,6 +101,7 @@ fn a_needed_voter_stays_and_a_dead_one_may_go() {
         Ok(Some(Step::Remove(MasterId(3)))),
         "m3 itself is dead"
     );
+
     let cause = look(&master_list(&[1, 2], &[3]), &three, &[1, 3]).expect_err("m2 is dead");
     assert!(cause.contains("cannot be changed yet"), "{cause}");
 }
@@ -123,6 +126,7 @@ fn a_step_tells_who_votes_after_it_so_that_they_can_be_asked_first() {
         "a learner's vote is not missed"
     );
     assert_eq!(Step::Settle.voters_after(&three), None);
+
     // The other one of the two has died since the last probe.
     let refused = bears(&two, &ids(&[1])).expect_err("one of two is no majority");
     assert_eq!(refused, "of 2 voters that would remain 1 answer and 2 are needed");

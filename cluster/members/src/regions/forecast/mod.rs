@@ -127,12 +127,14 @@ pub fn forecast(cluster: &Cluster<'_>, losses: &[Loss]) -> Result<Forecast, Loss
     if losses.is_empty() {
         return Err(LossError::Nothing);
     }
+
     let members = cluster.members;
     for loss in losses {
         if !members.iter().any(|member| loss.means(member)) {
             return Err(loss.no_match(members));
         }
     }
+
     let is_lost = |member: &Member| losses.iter().any(|loss| loss.means(member));
     let answers = |member: &&Member| member.reachable;
     let before = cluster.outlook(&members.iter().filter(answers).collect::<Vec<_>>());
@@ -141,6 +143,7 @@ pub fn forecast(cluster: &Cluster<'_>, losses: &[Loss]) -> Result<Forecast, Loss
     let after = cluster.outlook(&left);
     let leader_lost =
         cluster.leader.is_none_or(|leader| !left.iter().any(|member| member.id == leader));
+
     let names = |wanted: &dyn Fn(&Member) -> bool| {
         members
             .iter()
@@ -148,6 +151,7 @@ pub fn forecast(cluster: &Cluster<'_>, losses: &[Loss]) -> Result<Forecast, Loss
             .map(|member| member.name.clone())
             .collect::<Vec<_>>()
     };
+
     let voters = members.iter().filter(|member| member.votes).count();
     Ok(Forecast {
         lost: names(&is_lost),
@@ -207,6 +211,7 @@ fn notes(
                 .to_owned(),
         );
     }
+
     if after.quorum && leader_lost && after.candidates.len() > 1 {
         let first = "Who is elected first cannot be known: the one whose timer runs out first.";
         let settled = after.leader.is_some();
@@ -218,11 +223,13 @@ fn notes(
             false => first.to_owned(),
         });
     }
+
     if after.candidates.iter().any(|candidate| candidate.commit_us.is_none()) {
         notes.push(
             "Some links were not measured often enough yet: ask again in half a minute.".to_owned(),
         );
     }
+
     notes
 }
 
@@ -240,10 +247,12 @@ impl Cluster<'_> {
         };
         let mut candidates: Vec<(MasterId, Candidate)> =
             alive.iter().filter(|_| quorum).map(|member| (member.id, candidate(member))).collect();
+
         // A surviving leader goes on leading.
         if let Some(leads) = candidates.iter().position(|(id, _)| self.leader == Some(*id)) {
             candidates = vec![candidates.swap_remove(leads)];
         }
+
         let candidates: Vec<Candidate> =
             candidates.into_iter().map(|(_, candidate)| candidate).collect();
         Outlook {
@@ -259,6 +268,7 @@ impl Cluster<'_> {
         if let [only] = candidates {
             return Some(only.name.clone());
         }
+
         let preferred =
             candidates.iter().filter(|candidate| candidate.region == self.preferred_region);
         let fastest = preferred
@@ -289,6 +299,7 @@ impl Cluster<'_> {
     fn election_ms(&self, after: &Outlook) -> (u64, u64) {
         let Timing { election_ms_min, election_ms_max, .. } = self.timing;
         let commits = || after.candidates.iter().filter_map(|candidate| candidate.commit_us);
+
         let near = commits().min().unwrap_or(0);
         let far = commits().max().unwrap_or(0);
         let from = election_ms_max + election_ms_min + 2 * near / 1_000;

@@ -28,6 +28,7 @@ fn latencies(members: &[Member]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
         ("ap", "us") => 220,
         _ => 1,
     };
+
     let mut latencies = BTreeMap::new();
     for one in members {
         for other in members.iter().filter(|other| other.id > one.id) {
@@ -36,6 +37,7 @@ fn latencies(members: &[Member]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
                 .insert(pair(one.id, other.id), RoundTrip { p50_us: us, p99_us: us, count: 100 });
         }
     }
+
     latencies
 }
 
@@ -72,6 +74,7 @@ fn the_loss_of_the_leaders_region_costs_an_election_and_longer_commits() {
     );
     assert_eq!((forecast.after.quorum, forecast.after.failure_tolerance), (true, 0));
     assert_eq!(forecast.after.leader, None, "us1 or ap1");
+
     let commits: Vec<_> =
         forecast.after.candidates.iter().map(|one| (one.name.as_str(), one.commit_us)).collect();
     assert_eq!(commits, [("us1", Some(220_000)), ("ap1", Some(220_000))]);
@@ -98,6 +101,7 @@ fn without_a_majority_nothing_comes_back_by_itself() {
     assert_eq!((forecast.after.quorum, forecast.write_gap_ms), (false, None));
     assert_eq!((forecast.after.candidates.len(), forecast.after.leader), (0, None));
     assert!(forecast.notes[0].contains("recover"), "{:?}", forecast.notes);
+
     // One is away already: the loss of another one is too much.
     let forecast = told("eu1 eu voter 1, us1 us voter 1, ap1 ap voter! 1", "eu1", "", "zone:us-2")
         .expect("known");
@@ -117,6 +121,7 @@ fn the_region_that_is_to_lead_leads_in_the_end() {
         "us2 is near, ap1 is needed as well"
     );
     assert!(forecast.notes[0].contains("The region us takes over"), "{:?}", forecast.notes);
+
     // The leader was outside of it anyway.
     let forecast = told(FIVE, "eu1", "us", "ap2").expect("known");
     assert_eq!(

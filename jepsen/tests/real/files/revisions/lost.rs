@@ -31,10 +31,12 @@ async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> any
             repositories(&world, 1).join(format!("files.git/refs/held/{}", gone.commit)),
         )?;
     }
+
     let other = String::from_utf8(master_command(&world, 1, &["recover", "plan"])?.stdout)?;
     let other =
         other.lines().find_map(|line| line.strip_prefix("report ")).context("there is a report")?;
     let mut other: serde_json::Value = serde_json::from_str(other)?;
+
     // As if it were a learner that lags: two voters of two would need no recovery.
     (other["master"], other["last_term"]) = (9.into(), 0.into());
     let plan =
@@ -57,6 +59,7 @@ async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> any
         master_command(&world, 0, &[words.as_slice(), &["--repositories", copy]].concat())
             .map(|output| said(&output))
     };
+
     ensure!(apply("mistyped")?.contains("name the directory that holds files.git"));
     let applied = apply(&repositories(&world, 1).to_string_lossy())?;
     let falls_back =
@@ -65,6 +68,7 @@ async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> any
         applied.contains(&falls_back) && applied.contains("3 of 4 revisions are whole"),
         "{applied}"
     );
+
     world.start_master(0)?;
     world.cluster.wait_for_serving(0, SETTLE).await?;
     ensure!(current(&world, 0).await? == Some(second.commit) && has(&world, 0, &first));
@@ -75,6 +79,7 @@ async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> any
     let restored = restore(&world, 0, &archive)?;
     ensure!(restored.contains("4 of 4 revisions are whole"), "{restored}");
     ensure!([&first, &second, &third].iter().all(|revision| has(&world, 0, revision)));
+
     world.start_master(0)?;
     says(&world, 0, "files show copy", "third").await?;
     says(&world, 0, "files show --pillar web.sls", "port: 8080").await?;

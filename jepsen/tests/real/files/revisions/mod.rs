@@ -26,11 +26,13 @@ async fn a_frozen_master_catches_up(world: &World) -> anyhow::Result<()> {
     let away = (world.leader(0).await? + 1) % 3;
     let process = world.cluster.fleet.masters[away].process.as_ref().context("it runs")?;
     ensure!(process.freeze_whole(SETTLE).await, "it does not stop");
+
     let revision = push(world, (away + 1) % 3, &steps::noise(2 << 20))?;
     ensure!(
         (0..3).all(|at| has(world, at, &revision) == (at != away)),
         "it was acknowledged before two had it"
     );
+
     process.thaw();
     everywhere(world, &revision).await
 }
@@ -63,6 +65,7 @@ async fn a_master_that_lags_is_shown_and_not_counted_on(world: &World) -> anyhow
         current(world, 0).await? == Some(revision.commit),
         "a revision with one copy is current"
     );
+
     unblock(world, 1)?;
     unblock(world, 2)?;
     everywhere(world, &push(world, 0, "together again")?).await?;
@@ -75,6 +78,7 @@ async fn a_corrupt_repository_is_fetched_anew(world: &mut World) -> anyhow::Resu
     world.kill_master(1)?;
     damage(steps::packs(world, 1)?)?;
     ensure!(!has(world, 1, &revision), "nothing was damaged");
+
     world.start_master(1)?;
     everywhere(world, &revision).await?;
     ensure!(figure(world, 1, "resets_total").await? == 1);

@@ -35,6 +35,7 @@ async fn push(world: &World, at: usize, uploads: &Uploads) -> anyhow::Result<Out
     let proxy = UnixListener::bind(&socket)?;
     let mut command = tokio::process::Command::new(&world.cluster.fleet.binaries().cli);
     command.args(["files", "push", "-o", "json"]).arg(tree.path());
+
     let mut output = std::pin::pin!(
         command.env("SALTERN_SERVER", format!("unix://{}", socket.display())).output()
     );
@@ -56,6 +57,7 @@ async fn forward(client: UnixStream, master: PathBuf, uploads: Uploads) -> io::R
     let (mut requests, mut to_client) = client.into_split();
     let (mut answers, mut to_master) = UnixStream::connect(master).await?.into_split();
     tokio::spawn(async move { tokio::io::copy(&mut answers, &mut to_client).await });
+
     let mut buffer = [0; 4096];
     while let length @ 1.. = requests.read(&mut buffer).await? {
         if buffer[..length].starts_with(b"POST /v1/files/push") {

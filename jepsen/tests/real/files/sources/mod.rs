@@ -40,6 +40,7 @@ impl Site {
                 master.address
             );
         }
+
         prelude += &format!("MASTER={:?}; . '{HERE}/prelude.sh'\n", fleet.binaries().master);
         Ok(Self { shell: Shell::of(&world)?, world, prelude })
     }
@@ -53,6 +54,7 @@ impl Site {
         while let Some(line) = lines.next() {
             let parts =
                 Vec::from_iter(std::iter::from_fn(|| lines.next_if(|line| line.starts_with("  "))));
+
             let (sign, command) =
                 line.split_once(' ').with_context(|| format!("{name}: {line:?} has no sign"))?;
             let command = format!("{}{command}", self.prelude);
@@ -62,11 +64,13 @@ impl Site {
                 let output = self.shell.command(&command).output()?;
                 (output.status.success() == (sign == "$"), said(&output))
             };
+
             println!("{line}\n{told:.2000}");
             if !as_expected || !parts.iter().all(|part| told.contains(part.trim())) {
                 wrong += &format!("\n{line}\nexpected {parts:?}, got {told:.2000}");
             }
         }
+
         ensure!(wrong.is_empty(), "{name}: {wrong}");
         Ok(())
     }
@@ -82,10 +86,12 @@ impl Site {
                 dir.join("sources.yaml"),
             )?;
         }
+
         (0..3).try_for_each(|number| self.world.start_master(number))?;
         for number in 0..3 {
             self.world.cluster.wait_for_serving(number, PATIENCE).await?;
         }
+
         Ok(())
     }
 }

@@ -42,6 +42,7 @@ impl Mute {
                     }
                 }
             };
+
             let listener = tokio::time::timeout(FREE_WITHIN, bind)
                 .await
                 .context("the master's ports are not free")?;
@@ -51,6 +52,7 @@ impl Mute {
             };
             mute.tasks.push(tokio::spawn(serve(listener, words, mute.accepted.clone())));
         }
+
         Ok(mute)
     }
 

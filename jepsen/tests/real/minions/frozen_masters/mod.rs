@@ -54,6 +54,7 @@ async fn minions_of_a_master_that_stands_still_work_through_another_and_nothing_
     if !namespace::is_inside() {
         return packet_filter::run_inside(TEST);
     }
+
     packet_filter::bring_up()?;
     let minion_extra = "standby_delay_ms_max: 500\n".into();
     let mut world =
@@ -68,6 +69,7 @@ async fn minions_of_a_master_that_stands_still_work_through_another_and_nothing_
             .await
             .with_context(|| format!("{fault:?}, master {}", number + 1))?;
     }
+
     // Last, because a minion's key is rejected in it.
     freeze_and_wake(&mut world, asked).await.context("frozen")
 }
@@ -91,6 +93,7 @@ async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Resul
     world.wait_for_second_sessions(MINIONS + 1).await?;
     let (mut burst, attached) = begin(world, &format!("{fault:?}"), number).await?;
     let began = SystemClock::new();
+
     let address = world.cluster.fleet.masters[number].address;
     let ports = world.cluster.fleet.ports();
     let mut mute = None;
@@ -99,6 +102,7 @@ async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Resul
         Fault::Replaced(manner) => {
             world.kill_master(number)?;
             mute = Some(Mute::listen(address, ports, manner).await?);
+
             // Minions that lose their master know better for a while; those that start now try this
             // one first again.
             for minion in 0..MINIONS {
@@ -107,8 +111,10 @@ async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Resul
             }
         }
     }
+
     let times = works_through_others(world, &mut burst, number, &began).await?;
     report(&format!("{fault:?}"), &times, &attached);
+
     match fault {
         Fault::CutOff(_) => {
             ensure!(
@@ -127,6 +133,7 @@ async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Resul
             world.start_master(number)?;
         }
     }
+
     world.cluster.wait_for_serving(number, SETTLE).await?;
     settle(world, &burst, [others[0], others[1], number], &format!("{fault:?}")).await
 }
@@ -139,6 +146,7 @@ async fn freeze_and_wake(world: &mut World, asked: usize) -> anyhow::Result<()> 
     let (mut burst, attached) = begin(world, "frozen", number).await?;
     let began = SystemClock::new();
     freeze(world, number, true);
+
     // A minion that is frozen with its master keeps its session there.
     let stopped = world.cluster.fleet.minions[MINIONS].process.take().context("it runs")?;
     stopped.freeze();
@@ -147,6 +155,7 @@ async fn freeze_and_wake(world: &mut World, asked: usize) -> anyhow::Result<()> 
     reject(world, &others, &victim).await?;
     let newest = burst.submitted.last().context("submitted")?.jid;
     let watcher = Watcher::begin(world, number, &victim, newest);
+
     // Their first requests lie in its queues by then.
     tokio::time::sleep(Duration::from_millis(300)).await;
     freeze(world, number, false);
@@ -160,12 +169,14 @@ async fn freeze_and_wake(world: &mut World, asked: usize) -> anyhow::Result<()> 
         seen.wrong.is_empty(),
         "answers that called themselves fresh lacked what was committed: {seen:#?}"
     );
+
     told(&world.cluster.fleet.minions[MINIONS].dir.join("log"), "is rejected").await?;
     world.cluster.wait_for_serving(number, SETTLE).await?;
     for asked in 0..3 {
         let gone = |list: &MinionList| list.minions.iter().all(|view| view.id.as_str() != victim);
         world.cluster.wait(asked, "the rejected minion to be gone", "/v1/minions", gone).await?;
     }
+
     drop(stopped);
     settle(world, &burst, [others[0], others[1], number], "frozen").await
 }
@@ -243,6 +254,7 @@ async fn attached_to(world: &World, number: usize) -> anyhow::Result<Vec<String>
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
+
     tokio::time::timeout(SETTLE, look).await.context("no minion is attached")?
 }
 
@@ -259,6 +271,7 @@ async fn works_through_others(
         ensure!(began.monotonic() < SETTLE, "no job is taken: {error}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     let submitted = burst.submitted.last().context("just submitted")?.clone();
     let name = &world.cluster.fleet.masters[gone].name;
     let mut times = BTreeMap::new();
@@ -274,6 +287,7 @@ async fn works_through_others(
                 times.insert(minion.to_string(), began.monotonic());
             }
         }
+
         ensure!(
             began.monotonic() < SETTLE,
             "after {SETTLE:?} only {} of {} minions work through another master; the others: {:?}",
@@ -281,8 +295,10 @@ async fn works_through_others(
             submitted.targeted.len(),
             view.missing
         );
+
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+
     Ok(times)
 }
 
@@ -301,6 +317,7 @@ fn report(fault: &str, times: &BTreeMap<String, Duration>, attached: &[String]) 
             at(100)
         )
     };
+
     let own = times
         .iter()
         .filter(|(minion, _)| attached.contains(minion))

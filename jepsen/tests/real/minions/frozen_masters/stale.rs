@@ -62,6 +62,7 @@ impl Watcher {
             all.refused += seen.refused;
             all.wrong.extend(seen.wrong);
         }
+
         ensure!(all.fresh > 0, "it never answered fresh: {all:?}");
         Ok(all)
     }
@@ -86,6 +87,7 @@ async fn ask(socket: PathBuf, query: &'static str, rejected: String, jid: JobId)
         let took = clock.monotonic() - began;
         seen.take(jobs, query, took, |page| page.jobs.iter().any(|job| job.jid == jid));
     }
+
     seen
 }
 
@@ -101,11 +103,13 @@ impl Seen {
             self.refused += 1;
             return;
         };
+
         // What a majority confirmed may not be old, whatever it says of itself.
         if answer.stale_ms.is_some() && query.is_empty() {
             self.stale += 1;
             return;
         }
+
         self.fresh += 1;
         if !holds(&answer.value) {
             self.wrong.push(format!(

@@ -39,6 +39,7 @@ async fn failover_works_through_forwarded_addresses() -> anyhow::Result<()> {
             "minions::proxy::haproxy::failover_works_through_forwarded_addresses",
         );
     }
+
     let masters = format!("master: ['{PROXY}:14506', '{PROXY}:24506', '{PROXY}:34506']\n");
     let ports = format!(
         "publish_port: {{'{PROXY}:14506': 14505, '{PROXY}:24506': 24505, '{PROXY}:34506': \
@@ -71,6 +72,7 @@ async fn failover_works_through_one_balancer() -> anyhow::Result<()> {
             "minions::proxy::haproxy::failover_works_through_one_balancer",
         );
     }
+
     let mut site = Site::new("haproxy-balance.cfg", &[4511]).await?;
     site.add_minions(|_| format!("master: {PROXY}\n")).await?;
 
@@ -79,6 +81,7 @@ async fn failover_works_through_one_balancer() -> anyhow::Result<()> {
     // Every minion finds its master's fan-out, and neither the misses nor the health checks are
     // logged.
     site.wait_for_figure(&survivors, "saltern_sessions_without_fanout", 0).await?;
+
     for master in &site.world.cluster.fleet.masters {
         let log = std::fs::read_to_string(master.dir.join("log"))?;
         ensure!(log.contains("INFO"), "{} logs nothing", master.name);
@@ -122,6 +125,7 @@ impl Site {
             addresses: net.masters(),
             ..Plan::default()
         };
+
         let cluster = Cluster::bring_up_masters(plan, &mut |_| {}).await?;
         let proxy = start_haproxy(config, &dir.path().join("proxy"))?;
         let world = World { cluster, dir };
@@ -167,6 +171,7 @@ impl Site {
                 cluster.ca_fingerprint,
                 minion.data().display()
             );
+
             std::fs::create_dir_all(&minion.dir)?;
             std::fs::write(minion.config(), config)?;
             cluster.fleet.start_minion(number)?;
@@ -200,6 +205,7 @@ impl Site {
         let tally = self.world.settle(&burst, &survivors).await?;
         assert_exact(&tally, JOBS * MINIONS, "through the proxy");
         assert_eq!((burst.starts().len(), tally.interrupted), (JOBS * MINIONS, 0));
+
         self.shell.until(&self.operator("run -t 120 '*' test.ping"))?;
         Ok(survivors)
     }
@@ -229,6 +235,7 @@ impl Site {
         let minion = &fleet.minions[1];
         let copy = format!("{}.copy", minion.data().display());
         self.shell.run(&format!("cp -a {} {copy}", minion.data().display()))?;
+
         let arguments = ["run", "-c", &minion.config().display().to_string(), "--data-dir", &copy]
             .map(str::to_owned);
         let _copy = Process::start(
@@ -289,6 +296,7 @@ fn lay_network() -> anyhow::Result<Net> {
     for host in minions.chain(operator) {
         grudge.cut.extend((0..MASTERS).flat_map(|master| [(host, master), (master, host)]));
     }
+
     net.apply(&grudge)?;
     Ok(net)
 }

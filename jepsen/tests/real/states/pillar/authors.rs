@@ -20,6 +20,7 @@ pub fn stay_in_their_environment(lab: &Lab) -> Result<()> {
     lab.write("dev/mine.sls", "{{ secret(secret('db/password')[:7]) }}")?;
     let said = lab.says(&push("second"), 0, &["minion-1 does not render: mine.sls:1"])?;
     ensure!(!said.contains(&SECOND[..7]) && !said.contains("counts only"), "{said}");
+
     // From here on `dev` is broken, which concerns no minion.
     lab.push("pillar", &[("top.sls", TOP)]).map(drop)
 }

@@ -35,10 +35,12 @@ pub fn starts_no_run(lab: &Lab) -> Result<()> {
         ),
         ("mine", "{% do salt['mine.get']('a:b', 'leak', 'pillar') %}", "mine.sls:2", "mine.get"),
     ];
+
     states.iter().try_for_each(|(sls, text, ..)| {
         lab.write(&format!("salt/{sls}.sls"), &[FIRST_STATE, text].concat())
     })?;
     lab.push("salt", &[("good.sls", FIRST_STATE), ("bad.jinja", "\n{{ pillar.absent }}")])?;
+
     for (sls, _, place, what) in states {
         lab.says(
             &format!("! salt minion-2 state.apply {sls} && ! test -e $LAB/started"),
@@ -46,6 +48,7 @@ pub fn starts_no_run(lab: &Lab) -> Result<()> {
             &[place, what],
         )?;
     }
+
     for (text, place, cause) in [
         ("a: 1\nb: {{ grains.absent }}", "gold.sls:2", "`grains.absent` is undefined"),
         ("include: [absent]", "gold.sls:1", "No matching sls found for 'absent'"),
@@ -62,6 +65,7 @@ pub fn starts_no_run(lab: &Lab) -> Result<()> {
             pushed.contains(&format!("the pillar of minion-2 does not render: {place}")),
             "{pushed}"
         );
+
         lab.says(
             "! salt minion-2 state.apply good && ! test -e $LAB/started",
             0,
@@ -69,6 +73,7 @@ pub fn starts_no_run(lab: &Lab) -> Result<()> {
         )?;
         lab.says("! saltern pillar show minion-2", 0, &[place, cause])?;
     }
+
     lab.says(
         "saltern doctor --no-local",
         1,

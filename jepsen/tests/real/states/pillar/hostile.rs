@@ -14,10 +14,12 @@ pub fn gets_nothing_of_another(lab: &mut Lab) -> Result<()> {
         [0, 1].map(|number| Socket::of(&lab.world.cluster.fleet.minions[number].data()));
     let loot = pillar(&victim, PillarRequest::default())?;
     ensure!(loot.contains(SECOND) && loot.contains("only-for-db"), "there is nothing to steal");
+
     by_grains(lab, &thief)?;
     by_jobs(lab, &thief)?;
     lab.run("saltern config set file_recv_bytes_max 1000")?;
     by_files(&thief)?;
+
     for (kind, expression) in
         [(TargetKind::Pillar, "private:o*"), (TargetKind::Compound, "* and not J@private:o")]
     {
@@ -28,6 +30,7 @@ pub fn gets_nothing_of_another(lab: &mut Lab) -> Result<()> {
             "only jobs are targeted by pillar",
         )?;
     }
+
     by_enrolling_under_its_id(lab, &victim)
 }
 
@@ -67,9 +70,11 @@ fn by_grains(lab: &Lab, thief: &Socket) -> Result<()> {
             .any(|loot| got.contains(loot)),
         "{got}"
     );
+
     ensure!(
         pillar(thief, PillarRequest { offset: u64::MAX, ..PillarRequest::default() })?.is_empty()
     );
+
     // Even a tree that is careless gives it neither a secret, nor a value within an error, nor the
     // master's memory.
     let bomb: String =
@@ -86,6 +91,7 @@ fn by_grains(lab: &Lab, thief: &Socket) -> Result<()> {
         lab.push("pillar", &[("gold.sls", careless)])?;
         refused(thief, Call::Pillar(PillarRequest::default()), words)?;
     }
+
     lab.push("pillar", &[("gold.sls", "")]).map(drop)
 }
 
@@ -99,6 +105,7 @@ fn by_jobs(lab: &Lab, thief: &Socket) -> Result<()> {
         let request = PillarRequest { job: Some(jid.parse()?), ..PillarRequest::default() };
         refused(thief, Call::Pillar(request), "is not open for this minion")?;
     }
+
     let request =
         PillarRequest { environment: Some("minion-1".parse()?), ..PillarRequest::default() };
     refused(thief, Call::Pillar(request), "has no environment")
@@ -109,8 +116,10 @@ fn by_files(thief: &Socket) -> Result<()> {
     let Ok(Answer::Files(FileAnswer::Revisions(current))) = answer else {
         anyhow::bail!("{answer:?}")
     };
+
     let [files, pillar] = [current.files, current.pillar].map(|of| of.into_values().next());
     let (files, pillar) = files.zip(pillar).context("both trees are there")?;
+
     let read = |revision, object| {
         Call::Files(FileCall::Read(Read {
             revision,
@@ -119,6 +128,7 @@ fn by_files(thief: &Socket) -> Result<()> {
             length: 4096,
         }))
     };
+
     ensure!(
         thief.ask(read(files, ObjectName::Path("db.sls".into()))).is_ok(),
         "the state tree is for all"
@@ -126,17 +136,20 @@ fn by_files(thief: &Socket) -> Result<()> {
     for object in [ObjectName::Commit, ObjectName::Root, ObjectName::Path("db.sls".into())] {
         refused(thief, read(pillar, object), "not a usable revision")?;
     }
+
     for path in
         ["../pillar/db.sls", "../../state.secret", "/etc/passwd", &format!("{pillar}:db.sls")]
     {
         refused(thief, read(files, ObjectName::Path(path.into())), "")?;
     }
+
     let push = Push {
         path: "../../minion-1/files/x".into(),
         id: files,
         offset: 0,
         part: Part { size: 2, body: vec![1] },
     };
+
     refused(thief, Call::Files(FileCall::Push(push)), "..")
 }
 

@@ -111,10 +111,12 @@ fn is_rendered_and_explained(lab: &Lab) -> Result<()> {
         0,
         &["role: db"],
     )?;
+
     lab.says("saltern minion label minion-1 'role=a b'", 64, &["\"a b\" is no value of a label"])?;
     lab.until(
         "saltern minion label minion-1 rack=r7 && salt minion-1 grains.get labels:rack | grep r7",
     )?;
+
     let pillar = [
         ("top.sls", TOP),
         (
@@ -129,6 +131,7 @@ fn is_rendered_and_explained(lab: &Lab) -> Result<()> {
         ("map.jinja", "{% set files = 4096 %}"),
         ("gold.sls", "gold: true"),
     ];
+
     lab.push("pillar", &pillar)?;
     let show = "{{ pillar.me }} {{ pillar.ports[80] }} {{ grains.get('labels', \
                 {}).get('role') }} {{ pillar.seen }} {{ pillar.extra }}";
@@ -169,6 +172,7 @@ fn is_a_target(lab: &Lab) -> Result<()> {
     )?;
     let seen = lab.says(&lab.as_operator("b", both, ping), 0, &["minion-2:"])?;
     ensure!(!seen.contains("minion-1"), "{seen}");
+
     lab.says(
         &lab.as_operator("c", both, "minion label minion-2 role=db"),
         0,
@@ -187,8 +191,10 @@ fn is_rendered_anew_only_where_it_changed(lab: &Lab) -> Result<()> {
         ensure!(rendered == times, "{file:?}: {rendered} renderings");
         Ok(())
     };
+
     renders(("gold.sls", "gold: false"), "4096", 0)?;
     renders(("map.jinja", "{% set files = 8192 %}"), "8192", 1)?;
+
     // For the second minion the import is compiled already, and is not read again.
     renders(("common.sls", "include: [limits]\nme: {{ grains.id }}"), "8192", 2)?;
     renders(("map.jinja", "{% set files = 512 %}"), "512", 2)

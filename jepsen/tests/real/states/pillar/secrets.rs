@@ -60,6 +60,7 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
          echo 0 | tee made plain key json yaml",
     )?;
     lab.push("pillar", &[("db.sls", DB)])?;
+
     lab.push(
         "salt",
         &[
@@ -69,7 +70,9 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
             ("fails.sls", "{{ raise(pillar.password) }}"),
         ],
     )?;
+
     let mut wanted = vec!["Heron5Basalt".to_owned(), "Otter2Cobalt".to_owned()];
+
     // The diffs of the second round hold the first password, which the masters have forgotten by
     // then.
     for (password, readers) in [(FIRST, "--label role=db"), (SECOND, "")] {
@@ -85,9 +88,11 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
             lab.run("cat $LAB/out/plain")? == password
                 && lab.run("cat $LAB/out/key")? == KEY.trim()
         );
+
         wanted.extend([&password[..12], &password[password.len() - 12..]].map(str::to_owned));
         wanted.extend(lab.run("cat $LAB/out/made")?.lines().map(|line| format!("{line:.12}")));
     }
+
     lab.write("out/wanted", &wanted.join("\n"))?;
     lab.says(
         "! salt -C 'not I@password:Wal*' test.ping",
@@ -136,6 +141,7 @@ fn read_everything(lab: &Lab) -> Result<()> {
         "{curl}/ui/login -i -H 'origin: http://master' -d token={token} | grep -ioP 'set-cookie: \
          \\K[^;]*'"
     ))?;
+
     for line in [
         "salt minion-1 state.apply fails",
         "salt minion-1 state.show_sls db",
@@ -155,6 +161,7 @@ fn read_everything(lab: &Lab) -> Result<()> {
     ] {
         exit(lab, line, "(secret)")?;
     }
+
     exit(
         lab,
         "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-call -l debug state.apply db",
@@ -174,6 +181,7 @@ fn save_rows(lab: &Lab) -> Result<()> {
             plain.extend(rows.into_iter().flat_map(|(_, row)| row));
         }
     }
+
     fs::write(dir.join("rows"), plain)?;
     lab.run("grep -q db/password $LAB/rows && grep -qF '(secret)' $LAB/rows").map(drop)
 }

@@ -58,6 +58,7 @@ template: loot-template
 fn start_sources() -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
+
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
@@ -70,10 +71,12 @@ fn start_sources() -> Result<SocketAddr> {
                     path if path.starts_with("/v1/sys/") => json!({"data": {"path": "kv/"}}),
                     _ => json!({"data": {}}),
                 };
+
             // A client that has left fails its own rendering.
             let _ = write!(stream, "HTTP/1.0 200 OK\r\n\r\n{body}");
         }
     });
+
     Ok(address)
 }
 
@@ -89,6 +92,7 @@ async fn planted(settings: &str) -> Result<Lab> {
     for entry in ENTRIES {
         lab.write(&format!("pillar/{entry}.sls"), &format!("{entry}: loot-{entry}"))?;
     }
+
     // `common` prints a grain and comes after `web`, so that a key which the grain adds would win.
     lab.push("pillar", &[("top.sls", TOP), ("common.sls", COMMON), ("web.sls", "team: web")])?;
 
@@ -107,6 +111,7 @@ async fn planted(settings: &str) -> Result<Lab> {
     for marker in ENTRIES.iter().chain(&others) {
         ensure!(own.contains(&format!("loot-{marker}")), "minion-1 lacks loot-{marker}: {own}");
     }
+
     lab.until("salt minion-1 pillar.items unmask=True pillarenv=base | grep loot-team")?;
     Ok(lab)
 }
@@ -120,6 +125,7 @@ fn request(lab: &Lab, job: Option<&str>, environment: Option<&str>) -> Result<St
         asked: lab.run("date +%s%N")?.parse()?,
         offset: 0,
     };
+
     let socket = Socket::of(&lab.world.cluster.fleet.minions[1].data());
     Ok(match ask(&socket, &Call::Pillar(request)) {
         Ok(Answer::Pillar(part)) => String::from_utf8_lossy(&part.bytes).into_owned(),
@@ -164,6 +170,7 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
     )?;
     ensure!(overlaid.contains("role:"), "pillar= is still laid over the result: {overlaid}");
     answers.push(("pillar= of an operator".to_owned(), overlaid));
+
     for keyword in ["pillarenv=prod", "pillarenv=stage", "pillarenv=dev", "saltenv=prod"] {
         let line = format!("run -t 120 minion-2 pillar.items unmask=True {keyword}");
         answers.push((
@@ -171,6 +178,7 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
             as_operator(&lab, &keyword.replace('=', "-"), &line)?,
         ));
     }
+
     let by_admin = lab.run("salt minion-2 pillar.items unmask=True pillarenv=prod; true")?;
     answers.push(("pillarenv=prod of an admin".into(), by_admin));
 
@@ -267,11 +275,13 @@ async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
     // A minion gains nothing by pushing its former grains out of the masters' memory.
     set_grain(&lab, "filler", &"x".repeat(20_000), "xxxxxxxx")?;
     set_grain(&lab, "filler", "emptied", "emptied")?;
+
     // The second request finds in the cache whatever the first one has rendered.
     for _ in 0..2 {
         let answer = request(&lab, Some(&jid), None)?;
         ensure!(answer.contains("start it again"), "{answer}");
     }
+
     Ok(())
 }
 

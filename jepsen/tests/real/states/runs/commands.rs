@@ -55,12 +55,14 @@ fn a_run_names_revision_file_and_line(lab: &Lab) -> anyhow::Result<()> {
         0,
         &["Source: web/init.sls:4 in revision ", "(changed=3)"],
     )?;
+
     shell.says(
         "cd $LAB/out && diff -r site ../salt/web/site && cat motd dev && \
          stat -c %a site/Case site/case",
         0,
         &["hello mined\nof dev\n600\n755"],
     )?;
+
     // As after a power loss: the cache is not synced.
     shell.run(
         "for object in $LAB/minion-1/data/objects/*; do echo damaged | tee $object >$object.part; \
@@ -76,6 +78,7 @@ fn a_run_that_lacks_something_does_not_start(lab: &Lab) -> anyhow::Result<()> {
         ("mine", "{{ salt['mine.get']('(', 'test.echo', 'pcre') }}", "mine.get: "),
         ("missing", "", "Source file salt://missing.jinja not found"),
     ];
+
     let of_host = ("host", "{{ salt['cmd.run']('rm -v $LAB/first') }}", "");
     for (name, template, _) in templates.into_iter().chain([of_host]) {
         let second = format!(
@@ -87,8 +90,10 @@ fn a_run_that_lacks_something_does_not_start(lab: &Lab) -> anyhow::Result<()> {
         )?;
         lab.write(&format!("salt/{name}.jinja"), template)?;
     }
+
     std::fs::remove_file(lab.path("salt/missing.jinja"))?;
     lab.push()?;
+
     for (name, _, cause) in templates {
         lab.shell.says(
             &format!("salt minion-1 state.apply {name}"),
@@ -97,6 +102,7 @@ fn a_run_that_lacks_something_does_not_start(lab: &Lab) -> anyhow::Result<()> {
         )?;
         assert!(!lab.path("first").exists(), "{name}: the first state ran");
     }
+
     lab.shell.says("salt minion-1 state.apply host && cat $LAB/second", 0, &["removed '"]).map(drop)
 }
 
@@ -146,6 +152,7 @@ fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
         is_cached("small"),
         is_cached("large")
     ))?;
+
     let sum = lab.shell.run("sha256sum <$LAB/salt/large | cut -c-64")?;
     let calls = [
         ("get_file salt://large /a/b", 1, "pass makedirs=True"),
@@ -173,9 +180,11 @@ fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
         ("get_file_str salt://top.sls", 0, "[web]"),
         ("recv_chunked /torn YQ== append=True sha256=00", 1, "parts of it are missing"),
     ];
+
     for (call, code, said) in calls {
         lab.shell.says(&format!("salt web-1 cp.{call}"), code, &[said])?;
     }
+
     let cached: u64 = lab
         .shell
         .run("cat $LAB/swarm/roots/web-1/var/lib/saltern-minion/objects/* | wc -c")?
@@ -194,6 +203,7 @@ fn salt_cp_copies_whole_files(lab: &Lab) -> anyhow::Result<()> {
         0,
         "/srv/parts",
     )?;
+
     says(
         "salt-cp -t 120 -C web-1 salt/web/site /opt && \
          diff -r salt/web/site swarm/roots/web-1/opt/site && test -x $_/case",
@@ -216,8 +226,10 @@ fn minions_push_within_their_quota(lab: &Lab) -> anyhow::Result<()> {
             .run("cd $LAB/swarm/roots/web-1/srv && ln -s parts planted && chown -h 1 planted")?;
         push("/srv/planted", 1, "who does not own the target")?;
     }
+
     push("/srv/parts upload_path=again", 1, "exceed file_recv_bytes_max")?;
     push("/srv/parts remove_source=True", 0, "minions/web-1/files/srv/parts")?;
+
     lab.shell
         .run(
             "cd $LAB && cmp parts master-1/data/minions/web-1/files/srv/parts && \

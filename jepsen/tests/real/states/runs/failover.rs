@@ -65,6 +65,7 @@ pub async fn runs_keep_revision_and_pillar(
     let real = lab.world.cluster.fleet.minions.len();
     lab.shell.run("mkdir $LAB/marks $LAB/out")?;
     push_version(lab, 0)?;
+
     for (version, fault) in faults.iter().enumerate() {
         gate.lock()?;
         let jid = lab.shell.run(
@@ -76,6 +77,7 @@ pub async fn runs_keep_revision_and_pillar(
         let view = lab.ended(0, &jid).await?;
         assert_eq!(view.returns.len(), real + in_swarm);
         check_run(lab, &view, version).with_context(|| format!("{fault:?}"))?;
+
         for master in 1..3 {
             ensure!(
                 lab.ended(master, &jid).await?.returns == view.returns,
@@ -83,6 +85,7 @@ pub async fn runs_keep_revision_and_pillar(
             );
         }
     }
+
     Ok(swarm.quit().await?)
 }
 
@@ -96,6 +99,7 @@ fn push_version(lab: &Lab, version: usize) -> anyhow::Result<()> {
     {
         lab.write(path, &text.replace("VERSION", &version.to_string()))?;
     }
+
     lab.shell.until("saltern files push $LAB/pillar --pillar")?;
     lab.push()
 }
@@ -113,18 +117,21 @@ async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::
         process.thaw();
         return Ok(lab.world.cluster.wait_for_voters(3).await?);
     }
+
     lab.world.kill_master(struck)?;
     if fault == Fault::Killed {
         gate.unlock()?;
         restart_first_agent(lab)?;
         lab.ended(other, jid).await?;
     }
+
     if fault == Fault::Replaced {
         let fleet = &lab.world.cluster.fleet;
         lab.shell.until(&format!("saltern cluster remove {} --yes", fleet.masters[struck].name))?;
         fs::remove_dir_all(fleet.masters[struck].data())?;
         fleet.join(struck, &lab.shell.until("saltern cluster join-token")?)?;
     }
+
     start(lab, struck).await?;
     if fault == Fault::Replaced {
         // The new master has to serve a revision that was no longer current when it joined.
@@ -134,6 +141,7 @@ async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::
             lab.world.cluster.fleet.masters[struck].name
         ))?;
     }
+
     for next in (0..3).filter(|next| fault == Fault::Rolled && *next != struck) {
         lab.world.kill_master(next)?;
         // Minions fetch the rest from the master that has just restarted, and from the one that
@@ -141,6 +149,7 @@ async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::
         gate.unlock()?;
         start(lab, next).await?;
     }
+
     gate.unlock()?;
     Ok(lab.world.cluster.wait_for_voters(3).await?)
 }
@@ -154,6 +163,7 @@ fn check_run(lab: &Lab, view: &JobView, version: usize) -> anyhow::Result<()> {
             revisions
                 .insert(state["__revision__"].as_str().context("each result names its revision")?);
         }
+
         let marks = fs::read_to_string(lab.path(&format!("marks/{version}-{minion}")))?;
         ensure!(marks == "before\nafter\n", "{minion}: not each state acted once: {marks}");
         let own = lab.path(&format!("out/{minion}"));
@@ -165,6 +175,7 @@ fn check_run(lab: &Lab, view: &JobView, version: usize) -> anyhow::Result<()> {
             "{minion} wrote {text:?} in run {version}"
         );
     }
+
     ensure!(revisions.len() == 1, "one run had these revisions: {revisions:?}");
     Ok(())
 }
@@ -194,6 +205,7 @@ pub async fn a_transfer_goes_on_where_it_was(lab: &mut Lab, bytes: u64) -> anyho
     restart_first_agent(lab)?;
     let returns = lab.ended((struck + 1) % 3, &jid).await?.returns;
     ensure!(returns.values().all(|view| view.success), "{returns:?}");
+
     let written: u64 = lab
         .shell
         .run("cd $LAB && cmp salt/large copy && rm salt/large && cut -d' ' -f2 written")?
@@ -220,6 +232,7 @@ async fn interrupt_transfer(
             .metadata()
             .map_or(bytes * u64::from(whole.exists()), |found| found.len())
     };
+
     let jid = lab.shell.start("minion-1 state.apply large")?;
     let arrival = async {
         while held() < bytes / 4 {
@@ -234,6 +247,7 @@ async fn interrupt_transfer(
     if arrived < bytes / 4 * 3 {
         return Ok(Some((jid, struck)));
     }
+
     start(lab, struck).await?;
     lab.ended(struck, &jid).await?;
     fs::remove_file(whole)?;

@@ -18,7 +18,9 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
     if let Some(ppa) = ppa(args)? {
         return manage_ppa(host, args, &ppa, enabled);
     }
+
     let mut wanted = Entry { enabled, ..entry(args)? };
+
     // apt reads none of its sources if one of them breaks this rule.
     if wanted.dist.ends_with('/') != wanted.comps.is_empty() {
         return Err(ArgumentError(format!(
@@ -27,6 +29,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
         ))
         .into());
     }
+
     let key = Key::read(host, args, wanted.options.get("signed-by"))?;
     let cleans = args.flag("clean_file", false)?;
     let path = if cleans {
@@ -43,6 +46,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
         .chain(&others)
         .flat_map(|file| file.entries().map(move |entry| (file, entry)));
     let found: Vec<_> = all.filter(|(_, entry)| entry.overlaps(&wanted)).collect();
+
     // Of several, the closest is meant. One that is commented out counts only where there is no
     // other.
     let closest = found.iter().min_by_key(|(_, entry)| {
@@ -51,6 +55,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
     if let Some((_, stanza)) = closest.filter(|(file, _)| file.is_deb822() && !cleans) {
         wanted.options = stanza.options.clone().into_iter().chain(wanted.options).collect();
     }
+
     let closest = closest.map(|(_, entry)| entry);
     let consolidates = args.flag("consolidate", false)?;
     let is_cluttered = (cleans
@@ -68,11 +73,13 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
             Some(entry)
         }
     };
+
     let mut text = if cleans { String::new() } else { own.edited(&mut edit) };
     let mut files = edited(&others, edit);
     if cleans || successor.is_some() {
         own.append(&mut text, &wanted);
     }
+
     files.extend((text != own.text).then_some((own.path, text)));
     Ok(Edit { key, files, program: None })
 }
@@ -106,6 +113,7 @@ pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
             })
         }
     };
+
     let keyid = args
         .filled_line("keyid")?
         .filter(|_| !files.is_empty())
@@ -128,6 +136,7 @@ pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
             }));
         }
     }
+
     Ok(json!(by_uri))
 }
 
@@ -168,10 +177,12 @@ fn entry(args: &Args) -> Result<Entry, ArgumentError> {
     if args.get("comments").is_some() {
         entry.comment = args.texts("comments")?.join(" ").trim().into();
     }
+
     for (option, parameter) in [("arch", "architectures"), ("signed-by", "signedby")] {
         let values = args.items(parameter)?;
         entry.options.extend((!values.is_empty()).then(|| (option.into(), values.join(","))));
     }
+
     entry.options.extend(args.flag("trusted", false)?.then(|| ("trusted".into(), "yes".into())));
     line("a repository", &entry.line()).map(|_| entry)
 }

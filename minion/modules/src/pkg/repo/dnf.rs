@@ -62,6 +62,7 @@ fn sections(host: &Host) -> Result<Vec<Section>, FunctionError> {
             let start = end;
             let line = raw.trim();
             end += raw.len();
+
             if let Some(id) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
                 sections.push(Section {
                     id: id.into(),
@@ -84,6 +85,7 @@ fn sections(host: &Host) -> Result<Vec<Section>, FunctionError> {
             }
         }
     }
+
     Ok(sections)
 }
 
@@ -120,6 +122,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
             .into());
         }
     };
+
     let before = section.text();
     section.settings.retain(|(name, _)| {
         !is_located || !LOCATIONS.contains(&name.as_str()) || args.get(name).is_some()
@@ -127,6 +130,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
     if let Some(name) = args.filled_line("humanname")? {
         section.set("name", name);
     }
+
     for (name, value) in args.keywords() {
         let text =
             value.as_bool().map_or(args.texts(name)?.join(" "), |flag| u8::from(flag).to_string());
@@ -135,18 +139,21 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
             text => section.set(&word("a setting", name, "_")?, text),
         }
     }
+
     if !enabled
         || section.range.is_empty()
         || section.settings.iter().any(|(name, _)| name == "enabled")
     {
         section.set("enabled", u8::from(enabled).to_string());
     }
+
     if args.get("comments").is_some() {
         let comment = |text: &String| {
             line("comments", format!("# {}", text.trim_start_matches(['#', ' '])).trim())
         };
         section.comments = args.texts("comments")?.iter().map(comment).collect::<Result<_, _>>()?;
     }
+
     if section.text() == before {
         Ok(Edit::default())
     } else {

@@ -48,6 +48,7 @@ impl Key {
         } else {
             return Ok(None);
         };
+
         let keyring = signed_by.map(PathBuf::from).filter(|path| path.is_absolute());
         if keyring.is_none() && !(args.flag("aptkey", true)? && host.has_tool("apt-key")) {
             return Err(ArgumentError(
@@ -55,6 +56,7 @@ impl Key {
                     .into(),
             ));
         }
+
         Ok(Some(Self { origin, keyring }))
     }
 
@@ -73,11 +75,13 @@ impl Key {
                 host.output(&gpg.args(["--armor", "--export"]).args(&ids))?.into_bytes()
             }
         };
+
         let no_key = || {
             FunctionError::Failed(
                 "The repository's key is no OpenPGP key: check key_url or key_text".into(),
             )
         };
+
         let packets = packets(&key).ok_or_else(no_key)?;
         let Some(keyring) = self.keyring else {
             let file = dir.path().join("key.gpg");
@@ -87,7 +91,9 @@ impl Key {
                 .checked()
                 .map(drop);
         };
+
         keyring.parent().map(|dir| host.create_dirs(dir)).transpose()?;
+
         // apt tells the two encodings apart by the file's name.
         let is_armored = keyring.extension().is_some_and(|extension| extension == "asc");
         host.write(keyring, if is_armored { key } else { packets }, 0o644)
@@ -100,6 +106,7 @@ fn packets(key: &[u8]) -> Option<Vec<u8>> {
     if !key.first()?.is_ascii() {
         return Some(key.to_vec());
     }
+
     let mut packets = Vec::new();
     for block in String::from_utf8_lossy(key).split("-----BEGIN PGP PUBLIC KEY BLOCK-----").skip(1)
     {

@@ -89,6 +89,7 @@ fn managed(host: &Host, args: &Args) -> Looked {
     if edit.is_empty() {
         return Found::as_wanted(format!("Package repo '{name}' already configured"));
     }
+
     let refreshes = uses_apt(host)? && args.flag("refresh_db", args.flag("refresh", true)?)?;
     let changes = json!({"repo": name});
     let args = args.clone();
@@ -114,6 +115,7 @@ fn absent(host: &Host, args: &Args) -> Looked {
     if edit.is_empty() {
         return Found::as_wanted(format!("Package repo {name} is absent"));
     }
+
     let changes = json!({"repo": name});
     Found::differs(
         StateResult::new(format!("Package repo '{name}' will be removed."), changes.clone()),

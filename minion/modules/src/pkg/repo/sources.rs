@@ -40,6 +40,7 @@ impl Entry {
             .trim_start()
             .strip_prefix('[')
             .map_or(Some(("", rest)), |rest| rest.split_once(']'))?;
+
         let options = options.split_whitespace().filter_map(|option| option.split_once('='));
         let mut words = rest.split_whitespace().map(str::to_owned);
         Some(Self {
@@ -90,6 +91,7 @@ impl Entry {
         lines.extend(
             (!self.comps.is_empty()).then(|| format!("Components: {}", self.comps.join(" "))),
         );
+
         for (name, value) in &self.options {
             let field = FIELDS
                 .iter()
@@ -97,6 +99,7 @@ impl Entry {
                 .map_or(name.as_str(), |(_, field)| field);
             lines.push(format!("{field}: {}", value.replace(',', " ")));
         }
+
         lines.extend((!self.enabled).then(|| "Enabled: no".into()));
         file_of(lines)
     }
@@ -116,6 +119,7 @@ impl Entry {
                 fields.push((field.to_lowercase(), value.trim().into()));
             }
         }
+
         let [mut kinds, mut uris, mut dists]: [Vec<String>; 3] = Default::default();
         for (field, value) in fields {
             let words: Vec<String> = value.split_whitespace().map(Into::into).collect();
@@ -138,6 +142,7 @@ impl Entry {
                 }
             }
         }
+
         let mut entries = Vec::new();
         for (kind, uri) in kinds.iter().flat_map(|kind| uris.iter().map(move |uri| (kind, uri))) {
             let entry = |dist: &String| Self {
@@ -148,6 +153,7 @@ impl Entry {
             };
             entries.extend(dists.iter().map(entry));
         }
+
         entries
     }
 }

@@ -61,6 +61,7 @@ pub fn check(table: &str, root: Root) {
         }
         Root::Machine => ("/srv/disk".into(), "/".into()),
     };
+
     let chosen = std::env::var("SALTERN_FAULTS").unwrap_or_default();
     let mut complaints = Vec::new();
     for row in table::read(table, &disk) {
@@ -68,12 +69,14 @@ pub fn check(table: &str, root: Root) {
         for script in &row.once {
             trial.sh(script).expect("prepared");
         }
+
         if chosen.split(',').any(|start| row.function.starts_with(start)) {
             let wrong = trial.complaints().unwrap_or_else(|complaint| vec![complaint]);
             complaints
                 .extend(wrong.iter().map(|complaint| format!("{}: {complaint}", row.function)));
         }
     }
+
     // So that the directory can be removed.
     Command::new("umount").arg(dir.path()).output().expect("umount");
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
@@ -88,6 +91,7 @@ impl Trial<'_> {
             (1..=undisturbed.programs).map(|number| ("program", Fault::KillBeforeProgram(number))),
         );
         ensure!(undisturbed.programs > 0 || !self.row.is("program"), "it ran no program");
+
         let complaint = |(tag, fault)| match self.recover(fault, &undisturbed, &wanted) {
             Ok(has_struck) => {
                 (self.row.is(tag) && !has_struck).then(|| format!("{fault:?} did not strike"))
@@ -106,18 +110,21 @@ impl Trial<'_> {
             row.is("inert") || row.arguments.keys().any(|name| self.refuses_wrong(name)),
             "it refuses no argument"
         );
+
         let foretold = self.run(&row.arguments, true);
         self.shows(&before, "after a look")?;
         let ended = victim::run(self.root, self.disk, row, None).ok_or("it was killed")?;
         if row.is("inert") {
             return self.shows(&before, "after the act").map(|()| (ended, before));
         }
+
         let after = self.sh(&row.show)?;
         ensure!(foretold.result.is_none(), "it foretold no change: {foretold:?}");
         ensure!(
             ended.succeeded && ended.changed && after != before,
             "it made no change: {ended:?}"
         );
+
         if !row.is("repeats") {
             for report in [true, false].map(|test| self.run(&row.arguments, test)) {
                 ensure!(
@@ -127,6 +134,7 @@ impl Trial<'_> {
             }
             self.shows(&after, "after the second run")?;
         }
+
         Ok((ended, after))
     }
 
@@ -148,6 +156,7 @@ impl Trial<'_> {
             Fault::KillAtWrite => ("", row.mend.as_str(), ""),
             Fault::KillBeforeProgram(_) => ("", "", ""),
         };
+
         self.sh(&format!("{}\n{harm}", row.reset))?;
         let ended = victim::run(self.root, self.disk, row, Some(fault));
         self.sh(remedy)?;
@@ -156,6 +165,7 @@ impl Trial<'_> {
             row.function,
             ended.as_ref().map_or("killed", |ended| &ended.comment)
         );
+
         match ended {
             Some(ended) if ended.succeeded == undisturbed.succeeded => {
                 return self.shows(wanted, "after it reported success").map(|()| false);
@@ -168,6 +178,7 @@ impl Trial<'_> {
             }
             None => {}
         }
+
         let next = self.run(&row.arguments, false);
         ensure!(next.result == Some(true), "the next run failed: {:?}", next.comment);
         self.shows(wanted, "after the next run").map(|()| true)

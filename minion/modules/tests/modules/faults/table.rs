@@ -67,10 +67,12 @@ pub fn read(table: &str, disk: &str) -> Vec<Row> {
                 row.arguments =
                     serde_json::from_str(&arguments.replace("$DISK", disk)).expect(line);
                 assert!(row.tags.iter().all(|tag| TAGS.contains(&tag.as_str())), "{line}");
+
                 rows.push(row.clone());
                 row.once.clear();
             }
         }
     }
+
     rows
 }

@@ -74,12 +74,14 @@ pub fn run(root: &str, disk: &str, row: &super::table::Row, fault: Option<Fault>
         &format!("ulimit -c 0; exec env --default-signal TMPDIR='{disk}/tmp'"),
         &order.to_string(),
     );
+
     if [Signal::KILL, Signal::XFSZ]
         .iter()
         .any(|signal| output.status.signal() == Some(signal.as_raw()))
     {
         return None;
     }
+
     let said = String::from_utf8_lossy(&output.stdout);
     let (_, answer) = said.split_once(ANSWER).unwrap_or_else(|| panic!("{order}: {output:?}"));
     let (succeeded, changed, comment, programs) = serde_json::from_str(answer).expect("an answer");
@@ -104,6 +106,7 @@ pub fn run_if_victim() {
     if order["may_write"] == false {
         setrlimit(Resource::Fsize, Rlimit { current: Some(0), maximum: Some(0) }).expect("limited");
     }
+
     let report = found.and_then(|found| found.act(&host));
     let report =
         report.unwrap_or_else(|failure| StateResult::unchanged(failure.to_string()).failed());

@@ -19,6 +19,7 @@ fn a_download_is_unpacked_once_and_again_when_it_changes_or_a_member_goes() {
     };
     host.converges(EXTRACTED, archive(json!({})));
     assert_eq!(requests.try_iter().count(), 1);
+
     host.sh("diff -r app opt/app; rm opt/app/l");
     host.converges(EXTRACTED, archive(json!({})));
     host.sh("echo 2 >app/bin/run; tar -czf srv/a.tgz app; touch opt/app/stray");
@@ -74,11 +75,13 @@ fn archives_are_packed_listed_and_unpacked_by_hand() {
     ] {
         host.call(&format!("archive.{line}"));
     }
+
     assert_eq!(
         host.call("archive.list /a.tar strip_components=1"),
         json!(["bin/", "bin/run", "l", "é"])
     );
     assert_eq!(host.call("archive.list /a.zip verbose=True")["top_level_dirs"], json!(["app/"]));
+
     host.call("archive.unzip /a.zip /out excludes=app/l,*/run");
     assert_eq!(host.sh("diff -r app srv/app; find out -type f"), "out/app/é");
 }

@@ -44,6 +44,7 @@ fn a_command_may_run_and_a_waiting_one_runs_when_it_is_told() {
     let host = Sandbox::new("echo 'echo $A >>log' >srv/note; chmod +x srv/note");
     let command = json!({"name": "note", "cwd": host.real(""), "env": [{"A": 1}], "prepend_path": host.real("/srv")});
     assert!(host.run("cmd.run", &command, true).may_run);
+
     host.holds("cmd.wait", command.clone());
     host.run("cmd.run", &command, false);
     find_state("cmd.wait").expect("a state").run_watch(
@@ -52,9 +53,11 @@ fn a_command_may_run_and_a_waiting_one_runs_when_it_is_told() {
         false,
     );
     assert_eq!(host.sh("cat log"), "1\n1");
+
     let trial =
         json!({"name": "false", "stateful": [{"test_name": "echo changed=no comment=fine"}]});
     assert_eq!(host.run("cmd.run", &trial, true).comment, "fine");
+
     host.fails("cmd.run", trial, "");
     host.fails(
         "cmd.run",
@@ -109,6 +112,7 @@ fn functions_run_as_states_in_both_forms() {
         assert!(host.run("module.run", &state, true).may_run);
         assert_eq!(host.run("module.run", &state, false).result, Some(true), "{state}");
     }
+
     assert_eq!(host.sh("cat f"), "a\nb\nc");
     host.fails("module.run", json!({"name": "x", "cmd.run_all": ["false"]}), "'retcode': 1");
     host.fails("module.run", json!({"name": "no.such"}), "Unavailable function: no.such.");

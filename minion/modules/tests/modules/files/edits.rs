@@ -66,10 +66,12 @@ fn ini_files_keep_comments_order_and_repeated_options() {
         edit("ini.options_present", json!({"a": {"x": true}})),
         json!({"a": {"x": {"before": null, "after": "True"}}})
     );
+
     edit("ini.options_absent", json!({"b": ["z"], "top": null}));
     edit("ini.sections_absent", json!(["b"]));
     edit("ini.sections_present", json!(["c"]));
     assert_eq!(host.sh("cat f"), "[a]\n; note\nx = True\ny = 1\n  more\nr = 1\nr = 2\n\n[c]");
+
     host.converges(
         "ini.options_present",
         json!({"name": "/f", "sections": {"a": {"y": 2}}, "strict": true, "no_spaces": true}),

@@ -12,10 +12,12 @@ fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
     if !may_mount() {
         return;
     }
+
     let host = Sandbox::new(
         "mkdir d srv/r; mount -t tmpfs -o size=1m none d; echo old >d/f; seq 9999 >srv/r/f; \
          tar -C srv -cf srv/r.tar r; cp -r srv/r other",
     );
+
     for (state, arguments) in [
         ("file.managed", json!({"name": "/d/f", "source": "salt://r/f"})),
         ("file.append", json!({"name": "/d/f", "text": "more"})),
@@ -32,6 +34,7 @@ fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
         host.sh("rm d/filler");
         host.converges(state, arguments);
     }
+
     let archive = json!({"name": "/d", "source": "salt://r.tar", "if_missing": "/d/r"});
     host.sh("! cat /dev/zero >d/filler");
     host.fails("archive.extracted", archive.clone(), "No space left on device");
@@ -55,13 +58,16 @@ fn a_run_that_is_killed_while_it_writes_leaves_the_old_file_and_no_readable_part
         );
         return;
     }
+
     let host = Sandbox::new("mkdir d; echo old >d/f; seq 9999 >big");
+
     // SIGXFSZ ends the process in the middle of the file.
     assert_eq!(
         again("ulimit -c 0; ulimit -f 8; exec env --default-signal", &host.real("")).status.code(),
         None
     );
     assert_eq!(host.sh("cat d/f; stat -c %a d/.saltern-*"), "old\n600");
+
     let writer = std::fs::File::open(host.sh("echo $PWD/d/.saltern-*")).expect("the part");
     writer.lock().expect("locked");
     host.converges("file.managed", json!({"name": "/d/f", "contents": "of another job"}));
@@ -123,6 +129,7 @@ fn every_state_answers_missing_arguments_with_its_usage() {
             "{}",
             state.name
         );
+
         assert_eq!(
             all_states().filter(|other| other.name == state.name).count(),
             1,
@@ -137,6 +144,7 @@ fn root_does_not_write_through_a_link_that_a_user_planted() {
     if !is_root() {
         return;
     }
+
     let recurse = json!({"name": "/d", "source": "salt://r", "user": 1});
     for (plant, state, arguments) in [
         ("ln -s ../etc/f d/f", "file.recurse", recurse.clone()),
@@ -167,12 +175,14 @@ fn root_does_not_write_through_a_link_that_a_user_planted() {
 #[test]
 fn an_edited_file_does_not_inherit_the_default_acl_of_its_directory() {
     let host = Sandbox::new("echo a >srv/f");
+
     // Version 2; then tag, rights and id for the owner, user 1, the group, the mask and others.
     let acl = hex::decode(
         "02000000 01000700ffffffff 0200070001000000 04000500ffffffff 10000700ffffffff \
          20000000ffffffff"
             .replace(' ', ""),
     );
+
     if let Err(error) = rustix::fs::setxattr(
         host.real("/srv"),
         "system.posix_acl_default",
@@ -181,6 +191,7 @@ fn an_edited_file_does_not_inherit_the_default_acl_of_its_directory() {
     ) {
         return eprintln!("skipped: this file system has no ACLs: {error}");
     }
+
     host.converges("file.append", json!({"name": "/srv/f", "text": "b"}));
     assert_eq!(host.sh("touch srv/new; ls -l srv | grep -c +"), "1");
 }

@@ -8,6 +8,7 @@ fn files_are_changed_and_asked_about() {
     let host = Sandbox::new(
         "mkdir etc; echo me:x:$(id -u):0::/d:/bin/sh >etc/passwd; echo us:x:$(id -g): >etc/group",
     );
+
     let changes = "mkdir /d mode=0750; makedirs /e/x/f; write ~me/f one 007; append /d/f args=a=b; \
                    prepend /d/f zero; replace /d/f one two backup=False; \
                    replace /d/f two no dry_run=True; comment /d/f ^[zt] backup=False; \
@@ -16,6 +17,7 @@ fn files_are_changed_and_asked_about() {
                    move /c /e; rename /e/c/f /g; rmdir /e/c; truncate /g 0; \
                    blockreplace /g A B x True; link /g /h; touch /e/x/old mtime=5";
     changes.split(';').for_each(|line| drop(host.call(&format!("file.{}", line.trim()))));
+
     let hash = host.sh("sha256sum g | cut -c-64");
     for (line, expect) in [
         ("read /l", json!("#zero\ntwo\n007\na=b\n")),
@@ -45,6 +47,7 @@ fn files_are_changed_and_asked_about() {
     ] {
         assert_eq!(host.call(&format!("file.{line}")), expect, "{line}");
     }
+
     assert_eq!(host.call("file.grep /d/* TWO -i -A1")["stdout"], "two\n007");
 }
 

@@ -34,12 +34,14 @@ fn a_clone_follows_its_remote_and_loses_nothing_unless_forced() {
     let changes = host.converges(LATEST, clone.clone());
     assert_eq!([&changes["new_tags"][0], &changes["deleted_tags"][0]], ["v3", "v1"]);
     assert_eq!(host.sh("cat w/f; echo mine >w/f"), "3");
+
     host.holds(LATEST, with(&clone, json!({"force_reset": "remote-changes"})));
     host.sh(&format!("cd up; echo 4 >f; {COMMIT}"));
     host.fails(LATEST, clone.clone(), "would discard uncommitted changes: set force_reset");
     host.sh(&format!("cd up; echo 5 >f; {COMMIT} --amend"));
     host.fails(LATEST, clone.clone(), "set force_fetch to follow it");
     assert_eq!(host.sh("cat w/f"), "mine");
+
     host.converges(LATEST, with(&clone, json!({"force_reset": true, "force_fetch": true})));
     host.fails(LATEST, with(&clone, json!({"rev": "old"})), "no fast-forward");
     host.converges(LATEST, with(&clone, json!({"rev": "old", "branch": "b"})));
@@ -60,14 +62,17 @@ fn tags_commits_shallow_clones_and_mirrors_are_kept() {
     for more in moving.iter().chain(&fixed) {
         host.converges(LATEST, with(&clone, more.clone()));
     }
+
     host.sh(&format!("cd up; echo 3 >f; {COMMIT}"));
     for more in moving {
         host.converges(LATEST, with(&clone, more));
     }
+
     assert_eq!(
         host.sh("cat w/f c/f s/f; git -C m show main:f; git -C s rev-list --count --all"),
         "1\n1\n3\n3\n2"
     );
+
     host.refuses(LATEST, with(&clone, json!({"bare": true, "rev": "v1"})), "rev is not compatible");
     host.refuses(LATEST, with(&clone, json!({"https_user": "me"})), "https_user needs a URL");
 }
@@ -96,6 +101,7 @@ fn a_clone_is_configured_and_worked_in_by_hand() {
     host.refuses("git.config_unset", key.clone(), "has several values: set all");
     host.converges("git.config_unset", with(&key, json!({"value_regex": "2"})));
     assert_eq!(host.call("git.config_get a.b /w all=True"), json!(["-1"]));
+
     host.sh("echo x | tee w/f w/g");
     assert_eq!(host.call("git.status /w"), json!({"modified": ["f"], "untracked": ["g"]}));
     let lines = "clone / @/up c; config_set user.name a cwd=/w; config_set user.email b cwd=/w; \
@@ -110,6 +116,7 @@ fn a_clone_is_configured_and_worked_in_by_hand() {
         [host.call("git.current_branch /c"), host.call("git.describe /c main^")],
         ["old", "v1"]
     );
+
     host.sh("git -C c remote add x https://me:pw@example.org/x");
     assert_eq!(host.call("git.remotes /c")["x"]["push"], "https://<redacted>@example.org/x");
 }

@@ -21,6 +21,7 @@ fn a_file_gets_content_and_mode_and_keeps_what_is_not_named() {
         host.sh("stat -c %a a a/f var/cache/*/file_backup; cat var/cache/*/*/a/f_*"),
         "750\n640\n700\none\nTrue"
     );
+
     let changes = host.converges(
         MANAGED,
         with(&file, json!({"contents_pillar": ["key", "port"], "show_changes": false})),
@@ -29,14 +30,17 @@ fn a_file_gets_content_and_mode_and_keeps_what_is_not_named() {
         (changes, host.sh("cat a/f")),
         (json!({"diff": "<show_changes=False>"}), "secret\n80".into())
     );
+
     let reordered = |text| {
         with(
             &file,
             json!({"contents": text, "ignore_ordering": true, "ignore_comment_characters": "#"}),
         )
     };
+
     assert!(host.run(MANAGED, &reordered("80# port\nsecret"), false).skip_req);
     assert!(!host.run(MANAGED, &reordered("81\nsecret"), false).skip_req);
+
     for (encoding, bytes) in
         [("latin-1", " e9 3f 0a"), ("cp1252", " e9 80 0a"), ("utf-16", " ff fe e9 00 ac 20 0a 00")]
     {
@@ -88,6 +92,7 @@ fn what_cannot_be_done_is_refused_before_anything_is_written() {
     ] {
         host.refuses(MANAGED, with(&json!({"name": "/f"}), arguments), says);
     }
+
     host.converges(MANAGED, json!({"name": "/f", "contents": "y", "check_cmd": "grep y"}));
 }
 
@@ -104,6 +109,7 @@ fn a_template_gets_the_states_values_and_what_was_accumulated() {
         with(&file, json!({"defaults": {"a": 1, "b": 1}, "context": {"b": 2}})),
     );
     assert_eq!(host.sh("cat f; : >f"), r#"["/f","0644",0,1,2,{"n":["x","y"]}]"#);
+
     host.converges(
         "file.blockreplace",
         json!({"name": "/f", "append_if_not_found": true, "__id__": "id"}),
@@ -138,11 +144,13 @@ fn a_download_needs_its_hash_and_happens_once() {
         "does not match actual checksum",
     );
     assert!(requests.try_iter().last().expect("a request").contains("Basic bWU6cHc="));
+
     host.converges(
         MANAGED,
         with(&file, json!({"source_hash": host.sh("md5sum srv/a | cut -c-32")})),
     );
     assert_eq!(requests.try_iter().count(), 1);
+
     let [gone, b, sums] = ["gone", "b", "SUMS"].map(|name| format!("{url}/{name}"));
     host.converges(MANAGED, json!({"name": "/f", "source": [gone, {b: sums}]}));
     assert_eq!(host.sh("cat f"), "b");
@@ -162,6 +170,7 @@ fn a_signature_has_to_be_good_and_by_the_right_key() {
          gpg -b srv/a; gpg -k --with-colons | grep -m1 ^fpr | cut -d: -f10",
         keys.real("")
     ));
+
     let file = json!({"name": "/f", "source": "salt://a", "signature": "salt://a.sig", "gnupghome": keys.real("")});
     for wrong in [
         json!({"source": "salt://b"}),
@@ -170,6 +179,7 @@ fn a_signature_has_to_be_good_and_by_the_right_key() {
     ] {
         host.refuses(MANAGED, with(&file, wrong), "is no good signature by the keys");
     }
+
     host.converges(MANAGED, with(&file, json!({"signed_by_any": ["00", key]})));
     host.holds(MANAGED, file);
 }
@@ -181,6 +191,7 @@ fn flags_and_extended_attributes_outlast_new_content() {
         host.converges(MANAGED, json!({"name": "/g", "attrs": "A", "contents": "x"}));
         assert_eq!(host.sh("lsattr g | tr -cd Ad"), "A");
     }
+
     let set = |name, value: &str| {
         rustix::fs::setxattr(
             host.real("/f"),
@@ -189,9 +200,11 @@ fn flags_and_extended_attributes_outlast_new_content() {
             rustix::fs::XattrFlags::empty(),
         )
     };
+
     if let Err(error) = set("security.selinux", "u:r:old_t:s0:c1") {
         return eprintln!("skipped: this machine refuses a made-up label: {error}");
     }
+
     let changes = host
         .converges(MANAGED, json!({"name": "/f", "contents": "x", "selinux": {"setype": "new_t"}}));
     assert_eq!(changes["selinux"]["new"], "u:r:new_t:s0:c1");

@@ -75,10 +75,12 @@ impl Dice {
                 }
                 _ => continue,
             }
+
             if *HAS_OWNERS {
                 lchown(&path, self.pick(&[None, None, Some(1)]), self.pick(&[None, None, Some(2)]))
                     .expect("an owner");
             }
+
             if kind != b'l' {
                 let mode = self.pick(if kind == b'd' {
                     &[0o755, 0o700, 0o2775]
@@ -102,6 +104,7 @@ impl Case {
         if function == "file.recurse" || function == "file.managed" {
             dice.fill(&base.join(format!("srv/{seed}")), 1, true);
         }
+
         let mut arguments = json!({});
         for (key, values) in choices.as_object().expect("a mapping") {
             let is_possible = *HAS_OWNERS || !matches!(key.as_str(), "user?" | "group?" | "group");
@@ -110,6 +113,7 @@ impl Case {
                     dice.pick(values.as_array().expect("a list"));
             }
         }
+
         Self { dir, function, arguments }
     }
 
@@ -138,6 +142,7 @@ fn states(dir: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
     let yes = [true];
     let no = [false];
     let lines = json!(["a = 1", "b c", ["port 22", "new"], "<x> (y)", "one\ntwo\n"]);
+
     let patterns = [
         r"^a\s*=.*$",
         r"(?<=port )(\d+)",
@@ -149,6 +154,7 @@ fn states(dir: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
         r"(A|b)\b",
         r"\n\Z",
     ];
+
     vec![
         (
             "file.managed",
@@ -274,6 +280,7 @@ fn on_random_directories_a_look_foretells_each_change_and_a_second_run_makes_non
         let before = snapshot(&case.dir);
         let foretold = case.run(true);
         assert_eq!(snapshot(&case.dir), before, "the look wrote: {about}");
+
         let report = case.run(false);
         let after = snapshot(&case.dir);
         if after != before {
@@ -283,12 +290,14 @@ fn on_random_directories_a_look_foretells_each_change_and_a_second_run_makes_non
             );
             changed += 1;
         }
+
         // A replacement may match its own pattern, and a forced copy is made each time. Through a
         // link two sources share a file.
         let repeats = matches!(case.function, "file.replace" | "file.copy")
             // Each run takes the first line that matches.
             || case.function == "file.line" && case.arguments["before"].is_null()
             || case.function == "file.recurse" && before.iter().any(|line| line.contains(" 120777 "));
+
         if report.result == Some(true) && !repeats {
             assert_eq!(foretold.result.is_none(), after != before, "{about}: {foretold:?}");
             assert_eq!(
@@ -298,5 +307,6 @@ fn on_random_directories_a_look_foretells_each_change_and_a_second_run_makes_non
             );
         }
     }
+
     assert!(changed > 120, "only {changed} cases changed anything");
 }

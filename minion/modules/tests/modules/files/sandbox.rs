@@ -102,6 +102,7 @@ impl Sandbox {
             "{foretold:?}"
         );
         assert_eq!(snapshot(self.dir.path()), before, "the look changed something");
+
         let report = self.run(state, &arguments, false);
         assert!(report.result == Some(true) && report.changes != json!({}), "{report:?}");
         self.holds(state, arguments);
@@ -156,6 +157,7 @@ impl Sandbox {
     pub fn serve(&self) -> (String, mpsc::Receiver<String>) {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
+
         let root = self.real("/srv");
         let (note, requests) = mpsc::channel();
         std::thread::spawn(move || {
@@ -174,6 +176,7 @@ impl Sandbox {
                 let _ = stream.write_all(&[status.into_bytes(), body.unwrap_or_default()].concat());
             }
         });
+
         (url, requests)
     }
 }
@@ -188,6 +191,7 @@ pub fn sh(dir: &Path, script: &str) -> String {
         .output()
         .expect("sh");
     assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+
     let text = String::from_utf8_lossy(&output.stdout);
     text.strip_suffix('\n').unwrap_or(&text).to_owned()
 }
@@ -203,6 +207,7 @@ pub fn snapshot(dir: &Path) -> BTreeSet<String> {
         } else {
             bytes.escape_ascii().to_string()
         };
+
         let name = path.strip_prefix(dir).expect("within");
         let target = path.read_link().unwrap_or_default();
         format!(
@@ -213,6 +218,7 @@ pub fn snapshot(dir: &Path) -> BTreeSet<String> {
             target.display()
         )
     };
+
     host.walk(dir, usize::MAX).expect("a directory").into_iter().map(line).collect()
 }
 

@@ -114,6 +114,7 @@ impl Row {
                 call.keywords.insert(name.clone(), value.clone());
             }
         }
+
         format!("{:?}", saltern_modules::call(&host.host, &call))
     }
 }
@@ -128,6 +129,7 @@ fn read_table() -> (Vec<Row>, Vec<Exemption>) {
             let [functions, parameters, _reason] = rest.split(" : ").collect::<Vec<_>>()[..] else {
                 panic!("{line}")
             };
+
             exemptions.push(Exemption {
                 functions: functions.split(' ').map(Glob::new).collect(),
                 parameters: parameters.split(' ').map(Into::into).collect(),
@@ -145,6 +147,7 @@ fn read_table() -> (Vec<Row>, Vec<Exemption>) {
             });
         }
     }
+
     (rows, exemptions)
 }
 
@@ -185,6 +188,7 @@ fn attack(host: &Sandbox, server: &str, row: &Row) -> Result<(), String> {
             } else {
                 continue;
             };
+
             return Err(format!(
                 "{fault} (link at {}, {planting:?}): {returned}",
                 names[depth - 1]
@@ -205,6 +209,7 @@ fn attack_all(is_state: bool) {
     if !is_root() {
         return;
     }
+
     let host = crate::system::host("Debian", &format!(". '{HERE}/fixture'"));
     let (server, _requests) = host.serve();
     let (rows, _) = read_table();
@@ -216,6 +221,7 @@ fn attack_all(is_state: bool) {
             complaints.push(format!("{} {}: {fault}", row.function, row.parameter()));
         }
     }
+
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
 }
 
@@ -260,5 +266,6 @@ fn every_path_parameter_has_a_row() {
             }
         }
     }
+
     assert!(missing.is_empty(), "add rows to {HERE}/paths.txt for:\n{}", missing.join("\n"));
 }

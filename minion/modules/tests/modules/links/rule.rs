@@ -153,6 +153,7 @@ fn a_minion_that_is_not_root_follows_its_own_links_and_roots() {
         assert!(host.read("/others/shadow").expect_err("refused").to_string().contains(REFUSED));
         return;
     }
+
     let links =
         "ln -s /victim ada/own; ln -s /victim roots; ln -s /victim others; chown -h 2 others";
     let Some(host) = host_with_ada(links) else { return };
@@ -188,12 +189,14 @@ fn a_hard_link_is_refused_where_a_user_could_have_made_it() {
     else {
         return;
     };
+
     host.sh("ln victim/shadow ada/f; echo a > ada/own; ln ada/own ada/too; chown 1 ada/own");
     let recursive = json!({"name": "/ada", "user": "ada", "recurse": ["user"]});
 
     for call in ["read /ada/f", "append /ada/f x", "truncate /ada/f 0", "set_mode /ada/f 666"] {
         host.call_fails(&format!("file.{call}"), "fs.protected_hardlinks");
     }
+
     host.refuses("file.directory", recursive.clone(), "fs.protected_hardlinks");
     assert_eq!(host.call("file.read /ada/own"), "a\n");
     assert_eq!(host.call("file.read /victim/shadow"), "classified\n");
@@ -208,6 +211,7 @@ fn a_user_who_exchanges_a_directory_for_a_link_never_wins_the_race() {
     else {
         return;
     };
+
     let before = host.sh("ls -ln victim; cat victim/*");
     let calls: [(&str, Value); 7] = [
         ("file.read", json!(["/ada/d/shadow"])),
@@ -228,6 +232,7 @@ fn a_user_who_exchanges_a_directory_for_a_link_never_wins_the_race() {
             assert!(!returned.contains("classified"), "{function}: {returned}");
         }
     });
+
     assert_eq!(host.sh("ls -ln victim; cat victim/*"), before);
 }
 
@@ -306,6 +311,7 @@ fn an_archive_is_neither_packed_nor_unpacked_through_a_users_link() {
     ] {
         host.call_fails(&format!("archive.{call}"), REFUSED);
     }
+
     host.call("archive.tar cf @/ada/c.tar sub cwd=/ada");
     assert_eq!(host.sh("cat victim/shadow; tar -tf ada/c.tar"), "classified\nsub");
 }

@@ -27,12 +27,14 @@ fn salt(base: &Path, seeds: Range<u32>) -> Value {
         let (module, function) = case.function.split_once('.').expect("a module");
         (seed.to_string(), json!({module: Value::from_iter(arguments.chain([function.into()]))}))
     };
+
     // `state.apply` would die of the names that are no UTF-8, when it stores its result.
     let high = Value::from_iter(seeds.map(declare));
     let root = base.join("srv");
     let question = json!({"do": "call", "function": "state.high", "args": [high], "roots": [root], "timeout_s": 900});
     std::fs::write(base.join("question"), format!("{question}\n")).expect("written");
     let tools = concat!(env!("CARGO_MANIFEST_DIR"), "/../../jepsen/salt");
+
     // Python writes the bytes of a name that is no UTF-8 as halves of surrogate pairs.
     let answer = sh(base, &format!("'{tools}/setup' >&2; '{tools}/salt-side' <question"))
         .replace(r"\udc", r"\u00");
@@ -51,6 +53,7 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
     let arguments = &case.arguments;
     let said = salts["comment"].as_str().unwrap_or_default();
     let path = Path::new(arguments["name"].as_str().expect("a name"));
+
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let recursed = arguments["recurse"].to_string();
     let is_passed_over =
@@ -158,6 +161,7 @@ fn random_file_states_leave_what_stock_salt_leaves() {
             let salts = &results[seed.to_string()];
             let excuse = excuse(&case, salts);
             let report = case.run(false);
+
             let left = snapshot(&theirs.path().join(seed.to_string()));
             let right = snapshot(&case.dir);
             let is_equal =
@@ -170,6 +174,7 @@ fn random_file_states_leave_what_stock_salt_leaves() {
                 }
                 _ => excuse,
             };
+
             *tally.entry(verdict.unwrap_or("different")).or_default() += 1;
             if verdict.is_none() {
                 let [left, right] =
@@ -186,6 +191,7 @@ fn random_file_states_leave_what_stock_salt_leaves() {
             }
         }
     }
+
     println!("{tally:#?}");
     differences.sort();
     assert!(differences.is_empty(), "{}", differences.join("\n"));

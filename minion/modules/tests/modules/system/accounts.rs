@@ -36,6 +36,7 @@ fn a_look_names_exactly_the_attributes_that_differ() {
         let report = host.run("user.present", &with(&json!({"name": "ada"}), arguments), true);
         assert!(report.result != Some(false) && report.changes == changes, "{report:?}");
     }
+
     host.holds("group.present", json!({"name": "crew", "members": ["bob", "ada"]}));
     answers(
         &host,

@@ -9,11 +9,13 @@ fn alternatives_are_added_chosen_and_removed_by_hand() {
     if !allows("update-alternatives --help | grep -e --root") {
         return;
     }
+
     let host = host(
         "Debian",
         r#"mkdir -p etc/alternatives var/lib/dpkg/alternatives var/log; touch low high
         echo "exec update-alternatives --root $PWD \"\$@\"" > usr/bin/update-alternatives; chmod +x usr/bin/*"#,
     );
+
     for (line, current) in [
         ("install letter /letter /low 1", "/low"),
         ("install letter /letter /high 2", "/high"),
@@ -24,6 +26,7 @@ fn alternatives_are_added_chosen_and_removed_by_hand() {
         host.call(&format!("alternatives.{line}"));
         assert_eq!(host.call("alternatives.show_current letter"), current, "{line}");
     }
+
     assert!(host.call("alternatives.display letter").to_string().contains("/low - priority 1"));
     answers(
         &host,
@@ -34,6 +37,7 @@ fn alternatives_are_added_chosen_and_removed_by_hand() {
             "alternatives.show_current other": false, "alternatives.check_exists other /low": false,
         }),
     );
+
     for (line, says) in [
         ("set letter /high", "not registered"),
         ("display other", "no alternatives for other"),

@@ -18,11 +18,13 @@ fn a_process_is_found_and_signalled() {
     child.stdout.take().expect("a pipe").read_exact(&mut [0]).expect("it runs");
     let pid = child.id();
     assert!(host.call("ps.get_pid_list").as_array().expect("a list").contains(&json!(pid)));
+
     host.call_fails(
         &format!("ps.proc_info {pid} attrs=environ"),
         "a process has no attribute environ",
     );
     host.call_fails(&format!("ps.kill_pid {pid} 99"), "signal has to be from 1 to 31");
+
     answers(
         &host,
         json!({
@@ -32,6 +34,7 @@ fn a_process_is_found_and_signalled() {
             format!("ps.kill_pid {pid} signal=9"): true,
         }),
     );
+
     assert_eq!(child.wait().expect("ended").signal(), Some(9));
     host.call_fails("ps.proc_info 99999999", "There is no process 99999999");
     host.call_fails("ps.proc_info -1", "whole number");
@@ -66,6 +69,7 @@ fn figures_agree_with_the_kernel() {
     );
     assert_eq!(host.call("disk.inodeusage a")["/proc"]["filesystem"], "proc");
     assert!(host.call("disk.percent /").as_str().expect("a text").ends_with('%'));
+
     host.call_fails("disk.percent /nonesuch", "is no mount point");
     host.call_fails("disk.usage x", "of the flags of df only");
 }

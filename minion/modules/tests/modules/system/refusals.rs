@@ -22,6 +22,7 @@ fn wrong_arguments_are_refused_with_the_usage() {
         "Suse",
         "touch a; echo 'exit 1' > usr/bin/findmnt; touch usr/bin/iptables; chmod +x usr/bin/*",
     );
+
     let grant = json!({"user": "a", "grant": "all", "database": "a.*"});
     let tmpfs = json!({"name": "/a", "device": "a", "fstype": "tmpfs"});
     for (state, arguments, says) in [

@@ -40,11 +40,13 @@ fn a_line_is_changed_where_it_stands() {
         host.call("pkg.list_repos")["http://<redacted>@b"][0]["line"],
         "deb http://<redacted>@b s main"
     );
+
     host.holds("pkgrepo.absent", json!({"name": "deb http://a s x"}));
     host.converges("pkgrepo.absent", json!({"name": "deb [arch=i386] http://a s x"}));
     host.converges("pkgrepo.absent", json!({"name": "deb [arch=i386] http://a s main"}));
     assert_eq!(text().trim(), format!("# ours\n{rest}"));
     host.converges("pkgrepo.managed", repo("deb-src http://a s main", json!({})));
+
     host.converges(
         "pkgrepo.managed",
         repo(
@@ -52,6 +54,7 @@ fn a_line_is_changed_where_it_stands() {
             json!({"file": "/etc/apt/sources.list", "clean_file": true}),
         ),
     );
+
     assert_eq!(text().trim(), "deb-src http://a s main");
 }
 
@@ -66,6 +69,7 @@ fn neighbouring_entries_stay() {
         host.sh("cat etc/apt/*.list").trim(),
         "deb [arch=i386] http://a s m\ndeb http://a s m u\ndeb http://a s u v"
     );
+
     host.converges("pkgrepo.managed", repo("deb http://b /", json!({"trusted": true})));
     host.converges("pkgrepo.absent", json!({"name": "deb http://c /"}));
     host.holds("pkgrepo.managed", repo("deb http://b /", json!({})));
@@ -107,6 +111,7 @@ fn a_repository_is_written_only_with_its_key() {
     ] {
         host.refuses("pkgrepo.managed", repo(line, more), says);
     }
+
     host.refuses(
         "pkgrepo.absent",
         json!({"name": "ppa:a/b", "keyid_ppa": true}),
@@ -134,6 +139,7 @@ fn a_section_of_dnf_keeps_what_the_state_does_not_name() {
         "pkgrepo.managed",
         json!({"name": "c", "baseurl": "v\nw\n", "humanname": "C", "comments": ["why"]}),
     );
+
     let expected = "[a]\n\
                     password=p\n\
                     baseurl=u\n\
@@ -147,6 +153,7 @@ fn a_section_of_dnf_keeps_what_the_state_does_not_name() {
                     enabled=1\n\
                     # why";
     assert_eq!(host.sh("cat etc/yum.repos.d/*").trim(), expected);
+
     host.converges("pkgrepo.absent", json!({"name": "b"}));
     host.converges("pkgrepo.absent", json!({"name": "c"}));
     let listed = json!({"a": {"baseurl": "u", "gpgcheck": "1", "enabled": "0", "file": "/etc/yum.repos.d/all.repo"}});

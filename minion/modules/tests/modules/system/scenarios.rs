@@ -22,10 +22,12 @@ pub fn tell(provider: &str, recording: Option<&str>) -> String {
         "docker" => ("Debian", "", docker),
         _ => ("Debian", "", cron),
     };
+
     let dir = tempfile::tempdir().expect("a directory");
     if let Some(recording) = recording {
         std::fs::write(dir.path().join("expected"), recording).expect("written");
     }
+
     let tools = format!("for tool in {TOOLS}; do ln -s '{HERE}/tool' usr/bin/$tool; done");
     scenario(&host(
         os_family,
@@ -41,6 +43,7 @@ fn packages(host: &Sandbox) {
         host.converges("pkg.installed", json!({"name": "alpha", "version": "<2"})),
         json!({"alpha": came("1.0-1")})
     );
+
     host.holds(
         "pkg.installed",
         json!({"name": "all", "pkgs": ["letter", {"alpha": "1.*"}], "resolve_capabilities": true}),
@@ -53,6 +56,7 @@ fn packages(host: &Sandbox) {
         "No repository has alpha=3",
     );
     host.fails("pkg.installed", json!({"name": "bet."}), "bet.");
+
     answers(
         host,
         json!({
@@ -64,6 +68,7 @@ fn packages(host: &Sandbox) {
             "pkg.owner /opt/alpha /nonesuch": {"/opt/alpha": "alpha", "/nonesuch": ""},
         }),
     );
+
     assert!(
         host.call("pkg.file_list alpha")["files"]
             .as_array()
@@ -87,6 +92,7 @@ fn packages(host: &Sandbox) {
     );
     assert_eq!(host.call("pkg.list_pkgs versions_as_list=True")["beta"], json!(["1.0-1"]));
     assert_eq!(host.call("pkg.remove beta")["beta"], went("1.0-1"));
+
     host.call("pkg.autoremove");
     assert_eq!(host.call("pkg.version alpha"), "");
 }
@@ -95,9 +101,11 @@ fn services(host: &Sandbox) {
     let demo = json!({"name": "demo"});
     let is_in = |list: &str| host.call(list).as_array().expect("a list").contains(&json!("demo"));
     assert!(is_in("service.get_disabled") && !is_in("service.get_enabled"));
+
     host.converges("service.running", json!({"name": "demo", "enable": true}));
     assert!(is_in("service.get_enabled") && is_in("service.get_all"));
     host.converges("service.disabled", demo.clone());
+
     answers(
         host,
         json!({
@@ -105,6 +113,7 @@ fn services(host: &Sandbox) {
             "service.enabled demo": false, "service.missing nonesuch": true,
         }),
     );
+
     host.converges("service.enabled", demo);
     host.converges("service.dead", json!({"name": "demo", "enable": false}));
     host.fails("service.running", json!({"name": "broken"}), "failed with exit code 1");
@@ -123,6 +132,7 @@ fn cron(host: &Sandbox) {
     );
     let minute = jobs()[0]["minute"].take();
     assert!(["10", "11", "12"].map(|minute| json!(minute)).contains(&minute), "{minute}");
+
     host.converges(
         "cron.present",
         json!({"name": "c", "minute": "random", "identifier": 1, "commented": true}),
@@ -132,9 +142,11 @@ fn cron(host: &Sandbox) {
         "comment": "why", "commented": true,
     });
     assert_eq!(jobs(), json!([job]));
+
     host.converges("cron.present", json!({"name": "c", "special": "@reboot", "identifier": 1}));
     host.converges("cron.env_present", json!({"name": "MAILTO"}));
     host.fails("cron.present", json!({"name": "d", "hour": 25}), "bad hour");
+
     answers(
         host,
         json!({
@@ -142,6 +154,7 @@ fn cron(host: &Sandbox) {
             "cron.set_env root MAILTO a": "updated",
         }),
     );
+
     host.converges("cron.env_absent", json!({"name": "MAILTO"}));
     host.converges("cron.absent", json!({"name": "any", "identifier": 1}));
     assert_eq!(
@@ -160,6 +173,7 @@ fn docker(host: &Sandbox) {
         changes["container"]["Config"]["Env"],
         json!({"old": ["FROM=state"], "new": ["FROM=image"]})
     );
+
     host.fails("docker_container.absent", json!({"name": "web"}), "has to be stopped first");
     host.converges("docker_container.stopped", json!({"name": "web"}));
     host.converges("docker_container.absent", json!({"name": "web"}));
@@ -257,6 +271,7 @@ fn a_host_without_a_provider_says_so() {
         json!({"name": "a"}),
         "Neither systemd nor OpenRC runs this host",
     );
+
     // Not even the real one of the machine that runs this test.
     host("Debian", "").refuses("pkg.installed", json!({"name": "dpkg"}), "exit code 127");
 }

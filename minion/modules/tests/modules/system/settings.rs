@@ -20,6 +20,7 @@ fn the_time_zone_moves_the_local_time() {
     let changes = host.converges("timezone.system", json!({"name": "Europe/Berlin"}));
     assert_eq!(changes, json!({"timezone": "Europe/Berlin", "utc": true}));
     assert_eq!(host.sh("cat etc/timezone etc/adjtime").trim(), "Europe/Berlin\n1 2 3\n4\nUTC");
+
     answers(
         &host,
         json!({
@@ -29,6 +30,7 @@ fn the_time_zone_moves_the_local_time() {
             "system.get_system_date": "Mon 06/01/2026", "status.time": "Monday, 01. June 2026 02:00PM",
         }),
     );
+
     host.call_fails("timezone.set_hwclock late", "clock has to be UTC or localtime");
     host.call_fails("system.get_system_time east", "utc_offset has to look like");
 }
@@ -40,6 +42,7 @@ fn a_kernel_setting_is_made_now_and_kept() {
         r"mkdir -p proc/sys/net/eth0.1; printf '1\t2\n' > proc/sys/net/eth0.1/range",
     );
     host.converges("sysctl.present", json!({"name": "net.eth0/1.range", "value": "1 2"}));
+
     answers(
         &host,
         json!({
@@ -47,6 +50,7 @@ fn a_kernel_setting_is_made_now_and_kept() {
             "sysctl.assign net.eth0/1.range 4": {"net.eth0/1.range": "4"}, "sysctl.show": {"net.eth0/1.range": "4"},
         }),
     );
+
     assert_eq!(host.sh("grep -v '#' etc/sysctl.conf").trim(), "net.eth0/1.range = 3");
     host.fails(
         "sysctl.present",
@@ -108,6 +112,7 @@ fn a_hashed_host_is_found_again() {
     );
     assert_eq!(host.sh("cd etc/ssh; grep -c example *.old; stat -c %a *.old; rm *.old"), "1\n600");
     assert!(!host.sh("cat etc/ssh/*").contains("example"));
+
     host.holds(
         "ssh_known_hosts.present",
         json!({"name": "example.org", "fingerprint": FINGERPRINT}),
@@ -130,6 +135,7 @@ fn a_kernel_module_is_listed_for_the_boot_once_it_is_loaded() {
         echo "[ \$1 != nonesuch ] && echo \$1 1 0 | tr - _ >> $PWD/proc/modules" > usr/bin/modprobe
         echo "sed -i /^\$1/d $PWD/proc/modules" > usr/bin/rmmod; chmod +x usr/bin/*"#,
     );
+
     host.holds("kmod.present", json!({"name": "ext4"}));
     host.converges("kmod.present", json!({"name": "loop"}));
     let both = json!({"name": "both", "mods": ["loop", "dm-crypt"], "persist": true});

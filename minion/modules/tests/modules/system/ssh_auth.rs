@@ -20,17 +20,20 @@ fn authorized_keys_come_change_and_go_and_other_lines_stay() {
         host.sh(r"stat -c %a ada/.ssh ada/.ssh/*; printf '# \377' >> ada/.ssh/authorized_keys"),
         "700\n600"
     );
+
     host.converges(
         "ssh_auth.present",
         json!({"name": "any", "user": "ada", "source": "salt://keys"}),
     );
     let whole_line = json!({"name": "no-pty ssh-ed25519 AAAA at work", "user": "ada"});
     assert_eq!(host.converges("ssh_auth.present", whole_line), json!({"AAAA": "Updated"}));
+
     host.converges("ssh_auth.absent", json!({"name": "CCCC", "user": "ada"}));
     assert_eq!(
         host.sh("cat -v ada/.ssh/*"),
         "no-pty ssh-ed25519 AAAA at work\n# M-^?\nssh-rsa BBBB b"
     );
+
     let only = json!({"name": "only", "user": "ada", "ssh_keys": ["ssh-rsa BBBB b", "DDDD"]});
     host.refuses(
         "ssh_auth.manage",
@@ -41,6 +44,7 @@ fn authorized_keys_come_change_and_go_and_other_lines_stay() {
         host.converges("ssh_auth.manage", only.clone()),
         json!({"AAAA": "Removed", "DDDD": "New"})
     );
+
     let with_source = with(&only, json!({"source": "salt://keys"}));
     assert_eq!(
         host.converges("ssh_auth.manage", with_source),
@@ -59,6 +63,7 @@ fn authorized_keys_come_change_and_go_and_other_lines_stay() {
     ] {
         host.refuses("ssh_auth.present", with(&key, more), says);
     }
+
     host.sh("rm -r ada");
     host.refuses("ssh_auth.present", key, "is not there: make it first");
 }

@@ -24,6 +24,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             Ok(if value.kind() == ValueKind::String { found.next().into() } else { list_of(found) })
         });
     }
+
     filter(environment, &["ipwrap"], |value, _| {
         let wrap = |value: Value| {
             if text(&value).parse::<Ipv6Addr>().is_ok() {
@@ -32,15 +33,18 @@ pub(super) fn add(environment: &mut Environment<'_>) {
                 value
             }
         };
+
         Ok(if value.kind() == ValueKind::Seq {
             list_of(items(&value).into_iter().map(wrap))
         } else {
             wrap(value)
         })
     });
+
     filter(environment, &["network_size"], |value, _| {
         Ok(2_u128.saturating_pow(host_bits(subnet(&text(&value))?).into()).into())
     });
+
     filter(environment, &["network_hosts"], |value, _| match subnet(&text(&value))? {
         net if host_bits(net) > HOST_BITS_MAX => {
             Err(error(format!("{net} has too many hosts to list them")))

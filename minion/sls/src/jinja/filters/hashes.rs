@@ -14,6 +14,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     for name in ["md5", "sha1", "sha256", "sha512"] {
         filter(environment, &[name], move |value, _| digest(name, &bytes(&value)));
     }
+
     filter(environment, &["hmac"], |value, arguments| {
         let signature = BASE64_STANDARD.encode(hmac(&value, &arguments.text(0, "shared_secret")?)?);
         Ok((signature == arguments.text(1, "challenge_hmac")?).into())
@@ -21,6 +22,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     filter(environment, &["hmac_compute"], |value, arguments| {
         Ok(hex::encode(hmac(&value, &arguments.text(0, "shared_secret")?)?).into())
     });
+
     // Version 5 of RFC 9562.
     filter(environment, &["uuid"], |value, _| {
         let mut id = sha1::Sha1::new_with_prefix(UUID_NAMESPACE.to_be_bytes())
@@ -30,16 +32,19 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         (id[6], id[8]) = (id[6] & 0x0f | 0x50, id[8] & 0x3f | 0x80);
         Ok([0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex::encode(&id[part])).join("-").into())
     });
+
     filter(environment, &["to_bytes"], |value, _| Ok(Value::from_bytes(bytes(&value))));
     filter(environment, &["base64_encode"], |value, _| {
         Ok(BASE64_STANDARD.encode(bytes(&value)).into())
     });
+
     filter(environment, &["base64_decode"], |value, _| {
         let decoded = crate::data::yaml::decode(&text(&value))
             .ok_or_else(|| error("the text is not base64"))?;
         Ok(String::from_utf8(decoded)
             .map_or_else(|binary| Value::from_bytes(binary.into_bytes()), Value::from))
     });
+
     filter(environment, &["urlencode"], |value, _| {
         let encoded = minijinja::filters::urlencode(&value)?.to_string();
         Ok(if value.kind() == ValueKind::Map {

@@ -23,16 +23,19 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
     add(&["random"], |host, value, _| Ok(pick(host, &iterate(&value)?).unwrap_or_default()));
     add(&["random_str"], |host, value, _| random_text(host, &Arguments::of(&[value])));
+
     add(&["random_shuffle"], |host, value, arguments| {
         if arguments.given(0, "seed").is_some() {
             return Err(error(
                 "random_shuffle with a seed needs Python's generator, which is not built in",
             ));
         }
+
         let mut items = iterate(&value)?;
         items.sort_by_cached_key(|_| host.random());
         Ok(list_of(items))
     });
+
     add(&["which"], |host, value, _| {
         let call = Invocation {
             function: "cmd.which".into(),
@@ -60,6 +63,7 @@ pub(in crate::jinja) fn random_text(host: &dyn Host, arguments: &Arguments) -> R
         ' ' => arguments.flag(6, "whitespace", false),
         _ => arguments.flag(5, "punctuation", true),
     };
+
     let usual: String = (' '..='~').filter(allowed).collect();
     let letters: Vec<char> = arguments.text_or(1, "chars", &usual).chars().collect();
     let drawn: Option<String> =

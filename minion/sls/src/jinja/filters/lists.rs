@@ -13,6 +13,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     add_sets(environment);
     add_choices(environment);
     environment.add_filter("list", |value: Value| iterate(&value).map(List::value));
+
     environment.add_filter("items", |value: Value| {
         if value.is_undefined() {
             vec![]
@@ -20,9 +21,11 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             pairs(&value).into_iter().map(|(key, value)| tuple([key, value])).collect()
         }
     });
+
     environment.add_filter("is_list", |value: Value| is_list(&value));
     environment
         .add_filter("is_iter", |value: Value| value.as_str().is_none() && iterate(&value).is_ok());
+
     environment.add_filter("sequence", |value: Value| {
         if matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable | ValueKind::Map) {
             value
@@ -30,6 +33,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             List::value(vec![value])
         }
     });
+
     filter(environment, &["flatten"], |value, arguments| {
         let levels = arguments.number(0, "levels", usize::MAX);
         let mut out = Vec::new();
@@ -39,6 +43,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         }
         Ok(List::value(out))
     });
+
     filter(environment, &["zip_longest"], |value, arguments| {
         let left = iterate(&value)?;
         let right = iterate(&arguments.get(0, "other").unwrap_or_default())?;
@@ -48,6 +53,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             .map(|place| tuple([item(&left, place), item(&right, place)]))
             .collect())
     });
+
     filter(environment, &["join"], |value, arguments| {
         let between = arguments.get(0, "d").map(|between| text(&between)).unwrap_or_default();
         let attribute = arguments.get(1, "attribute");
@@ -58,6 +64,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             None if item.is_undefined() => Err(error("an item to join is undefined")),
             None => Ok(text(&item)),
         };
+
         Ok(iterate(&value)?
             .into_iter()
             .map(part)
@@ -65,6 +72,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             .join(&between)
             .into())
     });
+
     filter(environment, &["sort"], |value, arguments| {
         let reverse = arguments.given(0, "reverse").is_some();
         let cased = arguments.given(1, "case_sensitive").is_some();
@@ -72,6 +80,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         let names: Vec<Value> =
             names.iter().flat_map(|names| names.split(',')).map(Value::from).collect();
         let mut items = iterate(&value)?;
+
         let key = |item: &Value| match &names[..] {
             [] => folded(item, cased),
             names => names
@@ -79,13 +88,16 @@ pub(super) fn add(environment: &mut Environment<'_>) {
                 .map(|name| folded(&find(item, name, ".").unwrap_or_default(), cased))
                 .collect(),
         };
+
         sort(&mut items, key, reverse)?;
         Ok(List::value(items))
     });
+
     filter(environment, &["dictsort"], |value, arguments| {
         if value.kind() != ValueKind::Map {
             return Err(error(format!("dictsort takes a dictionary, not {}", value.kind())));
         }
+
         let cased = arguments.given(0, "case_sensitive").is_some();
         let place = usize::from(arguments.get(1, "by").is_some_and(|by| text(&by) == "value"));
         let reverse = arguments.given(2, "reverse").is_some();
@@ -164,6 +176,7 @@ fn add_choices(environment: &mut Environment<'_>) {
             items.into_iter().next().ok_or_else(|| error(format!("{name} of an empty list")))
         });
     }
+
     // minijinja's own take a mistyped attribute for a false one.
     for (name, wanted) in [("selectattr", true), ("rejectattr", false)] {
         environment.add_filter(
@@ -187,6 +200,7 @@ fn add_choices(environment: &mut Environment<'_>) {
                     };
                     chosen.extend((passed == wanted).then_some(item));
                 }
+
                 Ok(list_of(chosen))
             },
         );

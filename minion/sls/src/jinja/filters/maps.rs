@@ -19,6 +19,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             })
         })))
     });
+
     filter(environment, &["json_query"], |value, arguments| {
         let found = jmespath::compile(&arguments.text(0, "expr")?)
             .and_then(|query| query.search(to_json(&value)));
@@ -69,5 +70,6 @@ fn change(root: Value, arguments: &Arguments, work: fn(Option<Value>, Value) -> 
         };
         map.insert(key.into(), at.clone());
     }
+
     Ok(root)
 }

@@ -65,9 +65,11 @@ fn register(environment: &mut Environment<'_>, name: &'static str, work: Arc<Fil
                 // An error wherever printing it would be one.
                 value = state.format(value)?.into();
             }
+
             values.push(named.into());
             let arguments = Arguments::of(&values);
             let result = work(value.clone(), &arguments)?;
+
             // These pick values and change none. `join` does change a text, which it takes as a
             // list of characters.
             let only_picks = matches!(name, "default" | "d" | "traverse" | "json_query")
@@ -76,12 +78,14 @@ fn register(environment: &mut Environment<'_>, name: &'static str, work: Arc<Fil
                 super::secrets::follow(Some(&value), &values, &result);
                 super::secrets::follow_collection(name, &value, &result);
             }
+
             if matches!(name, "json" | "tojson")
                 && value.as_object().is_some()
                 && let Some((renderer, json)) = super::current_renderer().zip(result.as_str())
             {
                 renderer.0.untrusted.add_serialized(json);
             }
+
             arguments.end().map(|()| result)
         },
     );
@@ -93,6 +97,7 @@ fn add_data(environment: &mut Environment<'_>) {
         let indent = arguments.get(1, "indent").and_then(|value| value.as_usize());
         json(&value, Json { sort_keys, indent, ascii: false }).map(Value::from)
     });
+
     filter(environment, &["tojson"], |value, arguments| {
         let indent = arguments.get(0, "indent").filter(|value| !value.is_none());
         let indent = indent.map(|value| value.as_usize().unwrap_or(usize::from(value.is_true())));
@@ -102,6 +107,7 @@ fn add_data(environment: &mut Environment<'_>) {
         }
         Ok(out.into())
     });
+
     filter(environment, &["yaml"], |value, arguments| {
         let brackets = Some(arguments.get(0, "flow_style").is_none_or(|value| value.is_true()));
         Ok(dump(&value, Style { brackets, ..Style::default() })?.trim_end().into())
@@ -113,12 +119,14 @@ fn add_data(environment: &mut Environment<'_>) {
     filter(environment, &["yaml_squote"], |value, _| {
         Ok(format!("'{}'", text(&value).replace('\'', "''").replace('\n', "\n\n")).into())
     });
+
     environment.add_filter("yaml_encode", |value: Value| match value.kind() {
         ValueKind::Map | ValueKind::Seq => {
             Err(error("yaml_encode() only works with YAML scalar data"))
         }
         _ => json(&value, Json::default()),
     });
+
     filter(environment, &["default", "d"], |value, arguments| {
         let default = arguments.get(0, "default_value").unwrap_or_else(|| "".into());
         let empty_too = arguments.given(1, "boolean").is_some();
@@ -128,6 +136,7 @@ fn add_data(environment: &mut Environment<'_>) {
             value
         })
     });
+
     filter(environment, &["traverse"], |value, arguments| {
         let delimiter = arguments.delimiter(2);
         let found = find(&value, &arguments.get(0, "key").unwrap_or_default(), &delimiter);
@@ -150,6 +159,7 @@ pub(super) fn read(kind: &str, content: &str) -> Result {
         "yaml" => load(content, false).map_err(|cause| error(cause.to_string()))?,
         other => return Err(error(format!("the serializer '{other}' is not built in"))),
     };
+
     super::outline::check_loaded(content, &data)?;
     Ok(data)
 }
@@ -162,6 +172,7 @@ fn add_tests(environment: &mut Environment<'_>) {
             ValueKind::Seq | ValueKind::Iterable | ValueKind::String | ValueKind::Map
         )
     });
+
     environment.add_test("list", |value: Value| is_list(&value));
     environment.add_test("callable", |value: Value| {
         value.kind() == ValueKind::Plain

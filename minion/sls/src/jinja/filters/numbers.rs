@@ -11,6 +11,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         if !(2..=36).contains(&radix) {
             return Ok(default);
         }
+
         let Some(text) = value.as_str().map(|text| text.trim().replace('_', "")) else {
             return Ok(f64::try_from(value.clone()).map_or_else(
                 |_| {
@@ -23,12 +24,14 @@ pub(super) fn add(environment: &mut Environment<'_>) {
                 |number| if value.is_integer() { value.clone() } else { (number as i64).into() },
             ));
         };
+
         let digits = if radix == 16 { text.trim_start_matches("0x") } else { &text };
         let whole = i64::from_str_radix(digits, radix).ok();
         Ok(whole
             .or_else(|| text.parse::<f64>().ok().map(|number| number as i64))
             .map_or(default, Value::from))
     });
+
     filter(environment, &["float"], |value, arguments| {
         let default = arguments.get(0, "default").unwrap_or_else(|| 0.0.into());
         let number = value
@@ -36,9 +39,11 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             .map_or_else(|| f64::try_from(value.clone()).ok(), |text| text.trim().parse().ok());
         Ok(number.map_or(default, Value::from))
     });
+
     filter(environment, &["round"], |value, arguments| {
         let method =
             arguments.get(1, "method").map_or_else(|| "common".into(), |method| text(&method));
+
         let precision = arguments.get(0, "precision").map_or(Ok(0), u8::try_from)?;
         let number = f64::try_from(value.clone())?;
         let scale = 10f64.powi(precision.into());
@@ -50,6 +55,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             _ => format!("{number:.0$}", precision.into()).parse().unwrap_or(number).into(),
         })
     });
+
     filter(environment, &["to_num", "str_to_num"], |value, _| {
         let text = text(&value);
         Ok(text
@@ -58,12 +64,14 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             .or(text.parse::<f64>().map(Value::from))
             .unwrap_or(value))
     });
+
     filter(environment, &["is_hex"], |value, _| {
         let text = text(&value);
         Ok((!text.is_empty()
             && text.trim_start_matches("0x").bytes().all(|c| c.is_ascii_hexdigit()))
         .into())
     });
+
     filter(environment, &["avg"], |value, _| {
         let numbers = items(&value).into_iter().map(f64::try_from).collect::<Result<Vec<_>>>()?;
         Ok((numbers.iter().sum::<f64>() / numbers.len() as f64).into())

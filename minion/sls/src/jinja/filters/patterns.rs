@@ -20,11 +20,13 @@ thread_local! {
 pub(super) fn add(environment: &mut Environment<'_>) {
     filter(environment, &["regex_search"], |value, arguments| groups(&value, arguments, ""));
     filter(environment, &["regex_match"], |value, arguments| groups(&value, arguments, r"\A"));
+
     filter(environment, &["regex_replace"], |value, arguments| {
         let regex = compiled(arguments, 2, "")?;
         let subject = text(&value);
         let unescape =
             |part: &str| part.replace(r"\n", "\n").replace(r"\t", "\t").replace(r"\r", "\r");
+
         let template =
             arguments.text(1, "val")?.split(r"\\").map(unescape).collect::<Vec<_>>().join(r"\\");
         let mut out = String::new();
@@ -36,14 +38,17 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             out += &Expander::python().expansion(&template, &found);
             done = whole.end();
         }
+
         Ok((out + &subject[done..]).into())
     });
+
     filter(environment, &["regex_escape"], |value, _| {
         let escaped = |c| {
             "()[]{}?*+-|^$\\.&~# \t\n\r\x0b\x0c".contains(c).then_some('\\').into_iter().chain([c])
         };
         Ok(text(&value).chars().flat_map(escaped).collect::<String>().into())
     });
+
     environment.add_test("match", |value: Value, mut values: Rest<Value>, named: Kwargs| {
         values.push(named.into());
         groups(&value, &Arguments::of(&values), r"\A").map(|found| !found.is_none())
@@ -61,6 +66,7 @@ fn compiled(arguments: &Arguments, flags_place: usize, anchor: &str) -> Result<R
         if cache.len() >= CACHED_MAX {
             cache.clear();
         }
+
         let regex = Rc::new(
             Regex::new(&translate(&pattern))
                 .map_err(|cause| error(format!("regular expression: {cause}")))?,
@@ -98,6 +104,7 @@ fn translate(pattern: &str) -> String {
             }
         }
     }
+
     out
 }
 

@@ -11,6 +11,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     filter(environment, &["lower"], |value, _| Ok(text(&value).to_lowercase().into()));
     filter(environment, &["upper"], |value, _| Ok(text(&value).to_uppercase().into()));
     filter(environment, &["capitalize"], |value, _| Ok(capitalize(&text(&value)).into()));
+
     filter(environment, &["trim"], |value, arguments| {
         let text = text(&value);
         Ok(match arguments.get(0, "chars").filter(|chars| !chars.is_none()) {
@@ -18,6 +19,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             None => text.trim().into(),
         })
     });
+
     filter(environment, &["replace"], |value, arguments| {
         let part =
             |place, name| arguments.get(place, name).map(|part| text(&part)).unwrap_or_default();
@@ -26,6 +28,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         let count = arguments.number(2, "count", usize::MAX);
         Ok(text(&value).replacen(&old, &new, count).into())
     });
+
     filter(environment, &["indent"], |value, arguments| {
         let content =
             value.as_str().ok_or_else(|| error("only text can be indented"))?.replace("\r\n", "\n");
@@ -40,21 +43,25 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         });
         Ok(lines.collect::<Vec<_>>().join("\n").into())
     });
+
     filter(environment, &["truncate"], |value, arguments| {
         let text = text(&value);
         let length = arguments.number(0, "length", 255);
         let end =
             arguments.get(2, "end").map_or_else(|| "...".into(), |end| crate::data::text(&end));
         let whole_words = arguments.given(1, "killwords").is_none();
+
         // A text that is a little too long stays as it is.
         if text.chars().count() <= length + arguments.number(3, "leeway", 5) {
             return Ok(text.into());
         }
+
         let short: String = text.chars().take(length.saturating_sub(end.chars().count())).collect();
         let short =
             short.rsplit_once(' ').filter(|_| whole_words).map_or(&*short, |(words, _)| words);
         Ok(format!("{short}{end}").into())
     });
+
     environment.add_filter("quote", |value: String| {
         let safe = value.chars().all(|c| c.is_ascii_alphanumeric() || "@%+=:,./-_".contains(c));
         if safe && !value.is_empty() {
@@ -63,6 +70,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             format!("'{}'", value.replace('\'', r#"'"'"'"#))
         }
     });
+
     environment.add_filter("path_join", |start: String, parts: Rest<String>| {
         parts.iter().fold(start, |path, part| {
             format!("{}/{}", path.trim_end_matches('/'), part.trim_start_matches('/'))
@@ -75,6 +83,7 @@ fn add_words(environment: &mut Environment<'_>) {
     filter(environment, &["center"], |value, arguments| {
         Ok(center(&text(&value), arguments.number(0, "width", 80), " ").into())
     });
+
     filter(environment, &["wordwrap"], |value, arguments| {
         let names =
             ["width", "break_long_words", "wrapstring", "break_on_hyphens"].into_iter().enumerate();
@@ -82,6 +91,7 @@ fn add_words(environment: &mut Environment<'_>) {
             names.filter_map(|(place, name)| Some((name, arguments.get(place, name)?))).collect();
         minijinja_contrib::filters::wordwrap(&value, options)
     });
+
     filter(environment, &["to_snake_case"], |value, _| {
         let letters: Vec<char> = text(&value).chars().collect();
         let lower = |at: usize| letters.get(at).is_some_and(|letter| letter.is_lowercase());
@@ -94,6 +104,7 @@ fn add_words(environment: &mut Environment<'_>) {
             .collect::<String>()
             .into())
     });
+
     filter(environment, &["to_camelcase"], |value, arguments| {
         let upper = arguments.flag(0, "uppercamel", false);
         let word = |(at, word): (usize, &str)| {
@@ -101,6 +112,7 @@ fn add_words(environment: &mut Environment<'_>) {
         };
         Ok(text(&value).split('_').enumerate().map(word).collect::<String>().into())
     });
+
     filter(environment, &["e", "escape", "forceescape"], |value, _| {
         let entities =
             [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&#34;"), ("'", "&#39;")];
@@ -109,6 +121,7 @@ fn add_words(environment: &mut Environment<'_>) {
             .fold(text(&value), |text, (sign, entity)| text.replace(sign, entity))
             .into())
     });
+
     filter(environment, &["contains_whitespace"], |value, _| {
         Ok(text(&value).contains(char::is_whitespace).into())
     });

@@ -80,6 +80,7 @@ impl Sources {
         if self.bridged.environments.borrow().iter().any(|known| known == environment) {
             return Ok(());
         }
+
         for dir in OwnPython::DIRS {
             for entry in
                 self.list(environment, dir)?.into_iter().flatten().filter(|entry| !entry.is_dir)
@@ -90,10 +91,12 @@ impl Sources {
                     .borrow_mut()
                     .add(&*self.files(), environment, &path)
                     .map_err(failed)?;
+
                 // A process that runs already does not have it.
                 self.bridged.bridge.take();
             }
         }
+
         self.bridged.environments.borrow_mut().push(environment.into());
         Ok(())
     }
@@ -143,6 +146,7 @@ impl Sources {
         if !bridge.is_warm() {
             self.bridged.progress.borrow_mut().told = None;
         }
+
         self.bridged.bridge.replace(Some(bridge));
         answer.map_err(failed)
     }

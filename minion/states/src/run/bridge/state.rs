@@ -39,6 +39,7 @@ impl Engine {
                 state.place
             )));
         }
+
         let lowstate = low.states().map(chunk).collect();
         let bridged = states.iter().copied().map(key).collect();
         self.sources.bridged.progress.replace(Progress {
@@ -59,11 +60,14 @@ impl Engine {
         if !self.sources.settings.salt.bridge {
             return;
         }
+
         let mut progress = self.sources.bridged.progress.borrow_mut();
+
         // Under a plan the real run follows one that only looked.
         if finished.len() < progress.results.len() {
             (progress.results, progress.told) = (Vec::new(), None);
         }
+
         for (number, Finished { state, report, .. }) in
             finished.iter().enumerate().skip(progress.results.len())
         {
@@ -83,12 +87,14 @@ impl Engine {
         call: StateCall,
     ) -> Result<StateResult, FunctionError> {
         let StateCall { state, arguments: mut low, test, changed, .. } = call;
+
         // Salt's file states check a new file before it replaces the old one.
         let checks_itself =
             matches!(state.full_function().as_str(), "file.managed" | "file.serialize");
         low.retain(|name, _| {
             !DONE_HERE.contains(&name.as_str()) && (name != "check_cmd" || checks_itself)
         });
+
         for (name, value) in &mut low {
             if let Some(original) =
                 state.chunk.get(name).filter(|original| to_json(original) == *value)
@@ -96,6 +102,7 @@ impl Engine {
                 *value = exact(original);
             }
         }
+
         low.extend(low.get("umask").cloned().map(|umask| ("__umask__".into(), umask)));
         let watch = changed.map(|changed| changed.iter().map(|other| chunk(other)).collect());
         self.tell_progress()?;
@@ -104,6 +111,7 @@ impl Engine {
         for input in answer["inputs"].as_array().into_iter().flatten() {
             self.tree.note(format!("salt {input}"), String::new);
         }
+
         let returned = &answer["returned"];
         state_report(returned).ok_or_else(|| {
             failed(format!(

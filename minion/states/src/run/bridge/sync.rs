@@ -64,6 +64,7 @@ impl Sources {
                 "there is no environment '{environment}': name one of {known:?}"
             )));
         }
+
         let own = self.own_python()?;
         let mut synced = self.dir().map(SYNCED).unwrap_or_default();
         let mut changed = Map::new();
@@ -71,6 +72,7 @@ impl Sources {
             let latest: BTreeMap<_, _> =
                 own.files.iter().map(|(environment, path)| (path, environment)).collect();
             synced.retain(|path, _| !path.starts_with(dir) || latest.contains_key(&path));
+
             let mut names = Vec::new();
             for (path, environment) in latest.into_iter().filter(|(path, _)| path.starts_with(dir))
             {
@@ -79,6 +81,7 @@ impl Sources {
                         Place { file: path.clone(), line: 1 }.needs_bridge("Python"),
                     ));
                 }
+
                 let bytes =
                     self.files().read(environment, path).map_err(failed)?.unwrap_or_default();
                 let digest = Value::from(blake3::hash(&bytes).to_string());
@@ -86,8 +89,10 @@ impl Sources {
                     names.push(path[1..].trim_end_matches(".py").replace('/', "."));
                 }
             }
+
             changed.insert(dir[1..].into(), names.into());
         }
+
         self.keep(SYNCED, &synced)?;
         Ok(changed.shift_remove(kind).unwrap_or(changed.into()).into())
     }
@@ -102,9 +107,11 @@ impl Sources {
         if module.is_none() && kept.is_empty() {
             return Ok(None);
         }
+
         let mut facts = grains::host_facts();
         let set = self.dir().grains().unwrap_or_default();
         let merged = |facts: &Map| grains::merged(&context.id, facts, &salt.grains, &set);
+
         // A module must not see what it gave the last time: one that adds to a list would add
         // again.
         let found = module
@@ -113,10 +120,12 @@ impl Sources {
             .unwrap_or_default();
         facts.extend(found.clone());
         let all = merged(&facts);
+
         // An earlier run may have been killed after it kept them, and before it told the agent.
         if found == kept && found.keys().all(|name| context.grains.get(name) == all.get(name)) {
             return Ok(None);
         }
+
         self.report_grains(&found, &kept)?;
         Ok(Some(all))
     }

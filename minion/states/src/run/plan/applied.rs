@@ -101,6 +101,7 @@ impl Applied {
         if self.resources.len() > RESOURCES_MAX {
             self.resources.retain(|resource, _| by_resource.contains_key(resource));
         }
+
         for (resource, states) in by_resource {
             self.resources.entry(resource).or_default().note(key, host, &states);
         }
@@ -123,6 +124,7 @@ impl Applied {
         let Some(resource) = self.resources.get(&resource_of(key, state)) else {
             return Some(Cause::Intended);
         };
+
         if resource
             .states
             .get(&key.bytes(state.tag()))
@@ -131,6 +133,7 @@ impl Applied {
             let is_recurring = report.may_run && !has_any(&["unless", "creates"]);
             return Some(if is_recurring { Cause::Recurring } else { Cause::Drift });
         }
+
         let replaces = matches!(state.function.as_str(), "managed" | "serialize")
             && report.changes.get("diff").is_some();
         let overwrites = replaces
@@ -160,6 +163,7 @@ impl Resource {
                 // What other runs asked of it was overwritten on purpose.
                 self.states.retain(|held, _| tags.contains(held));
             }
+
             let before = self.states.insert(*tag, observed.inputs.clone());
             if state.module == "file"
                 && (report.has_changes() || before.as_ref() != Some(&observed.inputs))

@@ -76,6 +76,7 @@ impl Guard {
                 Some(_) | None => Err(UNFORESEEN),
             }
         };
+
         Self {
             verdicts: looked.iter().map(|it| (it.state.tag(), verdict(it))).collect(),
             ..Self::default()
@@ -92,6 +93,7 @@ impl Guard {
         if !would_change(&look) {
             return Some(look);
         }
+
         let is_touched = self.touched.contains(&call.state.name);
         let reason = match self.verdicts.get(&call.state.tag()) {
             None => UNFORESEEN,
@@ -109,6 +111,7 @@ impl Guard {
                 return None;
             }
         };
+
         Some(StateResult::failure(format!("{REFUSED}{reason}; make a new plan")))
     }
 }

@@ -78,6 +78,7 @@ impl RecordingTree {
         if self.is_cached {
             return Some(file.file_name()?.display().to_string());
         }
+
         Some(
             blake3::Hasher::new()
                 .update_reader(File::open(file).ok()?)

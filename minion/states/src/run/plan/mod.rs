@@ -83,6 +83,7 @@ impl Engine {
                 entry[CAUSE_KEY] = json!(cause);
             }
         }
+
         returned
     }
 
@@ -98,6 +99,7 @@ impl Engine {
         else {
             return Err("A plan is applied through the masters: use `saltern apply`".into());
         };
+
         let [begun, done] =
             ["begun", "done"].map(|step| self.key().bytes(format!("{step} {}", id.jid)));
         let applied = Applied::load(&self.data_dir);
@@ -114,15 +116,18 @@ impl Engine {
         else {
             return Err("the master gave an answer to another question".into());
         };
+
         let planned: Vec<Hash> = planned.iter().filter_map(|text| Hash::parse(text)).collect();
         let states = self.digest_of(&low);
         let mut observer = Observer::new(self, None);
+
         if planned.iter().any(|hash| hash.run != states) {
             return Err(format!(
                 "{REFUSED}the tree now gives this minion other states than in the plan; \
                  make a new plan"
             ));
         }
+
         let (_, looked) = self.apply(low.clone(), lock, true, &mut observer);
         let guard = Guard::new(&planned, states, &observer, looked.finished());
         Applied::note_job_durably(&self.data_dir, begun, jid)
@@ -131,6 +136,7 @@ impl Engine {
         if returned.retcode == 0 && !self.host.is_stopped() {
             Applied::update(&self.data_dir, |applied| applied.note_job(done, jid));
         }
+
         Ok(returned)
     }
 
@@ -144,6 +150,7 @@ impl Engine {
             arguments,
             ..Invocation::default()
         });
+
         let subject = self.key().value(&scope.into());
         if let Some(jid) = self.host.context.job {
             if let Some(newer) =
@@ -153,6 +160,7 @@ impl Engine {
             }
             Applied::update(&self.data_dir, |applied| applied.note_job(subject, jid));
         }
+
         Ok(self.apply_and_remember(low, lock, None))
     }
 
@@ -227,6 +235,7 @@ impl<'a> Observer<'a> {
         if state.module != "file" || has_any(&["newfile", "pending"]) {
             return None;
         }
+
         let own = has_any(&["diff", "removed"]).then_some(&state.name);
         let below =
             changes.iter().filter(|(_, change)| change.get("diff").is_some()).map(|(path, _)| path);

@@ -62,6 +62,7 @@ impl TryFrom<Map> for Check {
         let Ok([(name, value)]) = <[_; 1]>::try_from(Vec::from_iter(entry)) else {
             return Err("a check is one name with its arguments: put a dash before each".into());
         };
+
         let mut fields = match (name.as_str(), value) {
             (_, fields @ Value::Object(_)) => fields,
             ("port.open", port) => json!({"port": port}),
@@ -70,6 +71,7 @@ impl TryFrom<Map> for Check {
             (_, Value::Null) => json!({}),
             (_, argument) => json!({"args": [argument]}),
         };
+
         let within = fields
             .as_object_mut()
             .and_then(|fields| fields.shift_remove("within"))
@@ -120,6 +122,7 @@ impl Check {
                 Probe::Http(http) => http.get(host),
                 Probe::Function(name, function) => function.call(name, host),
             };
+
             // As a change, so that the next try reads the host anew.
             if result.is_ok()
                 || clock.monotonic() >= deadline
@@ -151,6 +154,7 @@ impl Http {
             "--noproxy",
             "localhost,127.0.0.1,::1",
         ]);
+
         let curl = curl.args([
             "-m",
             &PATIENCE.as_secs().to_string(),
@@ -159,6 +163,7 @@ impl Http {
             "--url",
             &self.url,
         ]);
+
         let printed = host
             .query(&curl)
             .and_then(|ran| ran.checked())
@@ -167,6 +172,7 @@ impl Http {
         if status.parse() != Ok(self.status.unwrap_or(200)) {
             return Err(format!("the status is {status}"));
         }
+
         contains(body, self.contains.as_deref())
     }
 }
@@ -180,6 +186,7 @@ impl Function {
             arguments: self.args.clone(),
             keywords: self.kwargs.clone(),
         };
+
         let returned = modules::call(host, &call).map_err(|failure| failure.to_string())?;
         let holds = match &self.equals {
             // A command prints text, where YAML reads a number.
@@ -188,6 +195,7 @@ impl Function {
             None if name.starts_with("cmd.run") || name == "cmd.shell" => returned.retcode == 0,
             None => returned.retcode == 0 && from_json(&returned.value, false).is_true(),
         };
+
         if !holds {
             return Err(format!(
                 "it returned '{}' with retcode {}",
@@ -195,6 +203,7 @@ impl Function {
                 returned.retcode
             ));
         }
+
         contains(&text(&returned.value), self.contains.as_deref())
     }
 }

@@ -110,6 +110,7 @@ impl StateTest {
             ..Invocation::default()
         };
         let stoppers = RefCell::new(Vec::new());
+
         // Each step has an engine of its own, as each real run has.
         let engine = || {
             let hold = |stopper| stoppers.borrow_mut().push(stopper);
@@ -120,16 +121,19 @@ impl StateTest {
                 &apply,
                 hold,
             );
+
             engine
                 .inspect(|engine| {
                     drop(engine.sources.given_pillar.replace(self.given.pillar.clone()))
                 })
                 .map_err(|cause| cause.to_string())
         };
+
         let mut cases = match engine().and_then(|engine| engine.compile(&sls_of(&self.path))) {
             Ok(low) => self.rendered(&low),
             Err(cause) => return vec![case(&self.path, "renders", Err(cause))],
         };
+
         let mut step = |name: String, work: &dyn Fn(&Engine) -> Result<(), String>| {
             let skipped =
                 TestCase { result: None, ..case(&self.path, &name, Err("it needs a host".into())) };
@@ -139,6 +143,7 @@ impl StateTest {
                 skipped
             });
         };
+
         if let Some(Apply { twice }) = &self.apply {
             step("applies".into(), &|engine| complaints(engine.call(&apply), false));
             if let Some(Twice::Clean) = twice {
@@ -147,6 +152,7 @@ impl StateTest {
                 });
             }
         }
+
         self.check
             .iter()
             .for_each(|check| step(check.to_string(), &|engine| check.run(&engine.host)));
@@ -164,11 +170,13 @@ impl StateTest {
                 find(wanted).map(drop).ok_or_else(|| "no state has this ID or name".into());
             cases.push(case(&self.path, format!("has {wanted}"), result));
         }
+
         for unwanted in lacks {
             let result =
                 find(unwanted).map_or(Ok(()), |state| Err(format!("{} declares it", state.place)));
             cases.push(case(&self.path, format!("lacks {unwanted}"), result));
         }
+
         let found = low.states().count();
         let counted = |count| if count == found { Ok(()) } else { Err(format!("it has {found}")) };
         cases.extend(
@@ -196,16 +204,19 @@ impl Engine {
         if !path.ends_with(ENDING) {
             return Err(Error::other(format!("rename it: the name of a test ends with {ENDING}")));
         }
+
         let bytes = self.sources.files().read(environment, path).map_err(Error::other)?;
         let data = data::load(&String::from_utf8_lossy(&bytes.unwrap_or_default()), true)
             .map_err(Error::other)?;
         let mut data = to_json(&data);
+
         // `apply:` with nothing behind it is not the same as no `apply`.
         for part in ["render", "apply"] {
             if data.get(part).is_some_and(Value::is_null) {
                 data[part] = json!({});
             }
         }
+
         let test: Option<StateTest> = serde_json::from_value(data).map_err(Error::other)?;
         let test = test.filter(|test| test.render.is_some() || test.needs_host());
         let test =

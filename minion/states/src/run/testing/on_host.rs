@@ -23,6 +23,7 @@ impl Engine {
         } else {
             self.sls_with_tests(names)?
         };
+
         let mut passed = Vec::new();
         let mut failures = Vec::new();
         for (environment, names) in &selection {
@@ -39,11 +40,13 @@ impl Engine {
                 }
             }
         }
+
         if passed.is_empty() && failures.is_empty() {
             return Err(failed(format!(
                 "nothing was checked: no file *{ENDING} beside these SLS has `check`"
             )));
         }
+
         Ok(Returned {
             retcode: (!failures.is_empty()).into(),
             value: json!({"passed": passed, "failed": failures}),

@@ -27,6 +27,7 @@ impl ForecastPage {
     fn lead(&self) -> String {
         let forecast = &self.0;
         let lost = if forecast.lost.is_empty() { "none".into() } else { forecast.lost.join(", ") };
+
         let (verdict, color) = match forecast.write_gap_ms {
             None => ("NO: writes would stop".to_owned(), BAD),
             Some((0, 0)) => ("yes: no pause in writes".to_owned(), TEXT),
@@ -34,6 +35,7 @@ impl ForecastPage {
                 (format!("yes: no writes for {} to {} s", seconds(from), seconds(to)), TEXT)
             }
         };
+
         format!(
             "{}: {lost}\n{}: {}\n",
             style::paint(HEAD, "lost"),
@@ -72,6 +74,7 @@ fn facts(outlook: &Outlook) -> Value {
         .iter()
         .map(|candidate| (candidate.name.clone(), commit(candidate).into()))
         .collect();
+
     json!({
         "quorum": outlook.quorum,
         "failure tolerance": outlook.failure_tolerance,
@@ -102,6 +105,7 @@ impl Page for ForecastPage {
         if !forecast.notes.is_empty() {
             rest.insert("notes".into(), forecast.notes.clone().into());
         }
+
         out + &nested::text(&rest.into(), nested::ORDERED)
     }
 
@@ -109,6 +113,7 @@ impl Page for ForecastPage {
         let mut table =
             Table::new(&["", "QUORUM", "TOLERANCE", "LEADER", "MAY LEAD", "REGION", "COMMIT"]);
         table.lead(style::plain(&self.lead()).lines());
+
         for (when, outlook) in [("before", &self.0.before), ("after", &self.0.after)] {
             let quorum = if outlook.quorum { "yes" } else { "NO" };
             let row = |name: String, region: String, commit: String| {
@@ -118,10 +123,12 @@ impl Page for ForecastPage {
             if outlook.candidates.is_empty() {
                 table.row(row(String::new(), String::new(), String::new()));
             }
+
             for candidate in &outlook.candidates {
                 table.row(row(candidate.name.clone(), candidate.region.clone(), commit(candidate)));
             }
         }
+
         table
     }
 }
@@ -137,18 +144,21 @@ mod tests {
             region: region.into(),
             commit_us: Some(us),
         };
+
         let before = Outlook {
             quorum: true,
             failure_tolerance: 1,
             leader: Some("m1".into()),
             candidates: vec![candidate("m1", "eu", 80_400)],
         };
+
         let after = Outlook {
             quorum: true,
             failure_tolerance: 0,
             leader: None,
             candidates: vec![candidate("m2", "us", 220_000), candidate("m3", "ap", 220_000)],
         };
+
         ForecastPage(Forecast {
             lost: vec!["m1".into()],
             unreachable: vec![],
@@ -170,6 +180,7 @@ mod tests {
             "{nested}"
         );
         assert!(nested.contains("one of m2, m3") && nested.contains("80.4 ms"), "{nested}");
+
         let expect = "\
 lost: m1
 goes on: yes: no writes for 4.9 to 5.9 s

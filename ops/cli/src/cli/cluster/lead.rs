@@ -23,6 +23,7 @@ pub(super) async fn run(
             session.confirm(&question)?;
         }
     }
+
     request.dry_run = false;
     let answer = ask(&request, session).await?;
     session.screen.show(&Transfer(answer))?;

@@ -53,6 +53,7 @@ pub(super) async fn remove(
     session: &mut Session,
 ) -> Result<u8, CliError> {
     let Some(since) = since else { return run(MemberChange::Remove, arguments, session).await };
+
     // Worked out before: once it is gone, its name no longer resolves to a number.
     let request = MemberRequest {
         change: MemberChange::Remove,
@@ -60,12 +61,14 @@ pub(super) async fn remove(
         master_list: None,
         dry_run: true,
     };
+
     let master = ask(&request, session).await?.plan.master;
     if master.0 == 0 {
         let remedy =
             "ask `saltern audit --via NUMBER --since SPAN` for what came in by one that is gone";
         return Err(CliError::Usage(format!("there is no master {}: {remedy}", arguments.master)));
     }
+
     let (change, code) = carry_out(MemberChange::Remove, arguments, session).await?;
     session.screen.note(&change.outcome())?;
     session.screen.note(&format!(
@@ -100,12 +103,14 @@ async fn carry_out(
         master_list: None,
         dry_run: true,
     };
+
     let planned = ask(&request, session).await?;
     if arguments.dry_run {
         let refused = planned.plan.refused.is_some();
         let code = if refused { ApiErrorCode::Conflict.exit_code() } else { 0 };
         return Ok((Change { answer: planned, dry_run: true }, code));
     }
+
     let plan = &planned.plan;
     if plan.refused.is_none() && plan.steps.is_empty() && planned.complete {
         return Ok((Change { answer: planned, dry_run: false }, 0));
@@ -114,10 +119,12 @@ async fn carry_out(
         session.screen.note(text_of(plan).trim_end())?;
         session.confirm(&format!("{change} {}:", plan.name))?;
     }
+
     // One that is refused is asked for all the same: the master's own words, with their exit code,
     // are the answer.
     let mut answer = make(&mut request, plan, session).await?;
     let first = answer.plan.clone();
+
     let mut told = None;
     let mut looks = 0;
     while !answer.complete && !arguments.no_wait && looks < LOOKS_MAX {
@@ -129,10 +136,12 @@ async fn carry_out(
                 told.as_deref().unwrap_or("the group has to follow")
             ))?;
         }
+
         tokio::time::sleep(LOOK_EVERY).await;
         request.dry_run = true;
         answer = ask(&request, session).await?;
     }
+
     answer.plan = first;
     let code = if answer.complete { 0 } else { 75 };
     Ok((Change { answer, dry_run: false }, code))
@@ -162,6 +171,7 @@ async fn make(
             outcome => return outcome,
         }
     }
+
     Err(CliError::Usage("the masters keep changing: try again".into()))
 }
 
@@ -176,9 +186,11 @@ fn text_of(plan: &MemberPlan) -> String {
     if let Some(cause) = &plan.refused {
         let _ = writeln!(out, "  refused: {cause}");
     }
+
     for (number, step) in plan.steps.iter().enumerate() {
         let _ = writeln!(out, "  {}. {step}", number + 1);
     }
+
     if plan.refused.is_none() && !plan.steps.is_empty() && plan.voters.0 != plan.voters.1 {
         let before = &plan.voters.0;
         let after = &plan.voters.1;
@@ -192,9 +204,11 @@ fn text_of(plan: &MemberPlan) -> String {
             after.join(", ")
         );
     }
+
     for warning in &plan.warnings {
         let _ = writeln!(out, "  note: {warning}");
     }
+
     out
 }
 
@@ -212,6 +226,7 @@ impl Change {
         if self.dry_run {
             return "nothing was changed (--dry-run)".into();
         }
+
         match (&answer.waits_for, answer.complete, answer.plan.steps.is_empty()) {
             (_, true, true) => "nothing to do: it is so already".into(),
             (_, true, false) => "done".into(),
@@ -272,6 +287,7 @@ mod tests {
             complete: false,
             waits_for: Some("m1 still leads".into()),
         };
+
         let expect = "\
 demote m1:
   1. m1 leads now: it hands leadership over first
@@ -291,6 +307,7 @@ under way: m1 still leads
             refused: Some("no".into()),
             ..plan()
         };
+
         let answer = MemberAnswer { plan: refused, complete: false, waits_for: None };
         let shown = plain(&text(&Change { answer, dry_run: true }, Format::Nested));
         assert_eq!(shown, "demote m1:\n  refused: no\nnothing was changed (--dry-run)\n");

@@ -14,12 +14,14 @@ pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<
         session.screen.show(&Secrets(view))?;
         return Ok(0);
     }
+
     if !yes {
         let question = "Every master gets a new state secret. \
                         Join tokens that were not used yet end, and every user signed in to the \
                         page signs in again.";
         session.confirm(question)?;
     }
+
     let answer = session.client.post("/v1/cluster/rotate-secrets", &serde_json::json!({})).await?;
     let view: SecretsView = session.fresh(answer)?;
     let under_way = view.wanted > view.epoch;
@@ -43,6 +45,7 @@ impl Page for Secrets {
                  look again in a moment\n"
             );
         }
+
         out += &format!("held by: {}\n", holders.join(", "));
         if !missing.is_empty() {
             out += &format!(
@@ -50,12 +53,14 @@ impl Page for Secrets {
                 missing.join(", ")
             );
         }
+
         for WrongDealer { dealer, witness } in wrong_dealers {
             out += &format!(
                 "{dealer} dealt a wrong part of the CA's key, as {witness} reports: \
                  see `saltern doctor`\n"
             );
         }
+
         out
     }
 
@@ -67,6 +72,7 @@ impl Page for Secrets {
             .iter()
             .map(|name| (name, "yes"))
             .chain(self.0.missing.iter().map(|name| (name, "?")));
+
         for (name, holds) in rows {
             table.row([
                 name.clone(),
@@ -75,6 +81,7 @@ impl Page for Secrets {
                 self.0.wanted.to_string(),
             ]);
         }
+
         table
     }
 }

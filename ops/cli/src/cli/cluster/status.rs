@@ -28,6 +28,7 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, CliError> {
     for warning in warnings {
         session.screen.warn(&warning)?;
     }
+
     Ok(0)
 }
 
@@ -77,6 +78,7 @@ impl Page for Status {
     fn nested(&self) -> String {
         let status = &self.status;
         let mut out = self.lead();
+
         let coverage = status.coverage.map(|coverage| format!(" ({coverage})")).unwrap_or_default();
         let facts = json!({
             "leader": status.leader.as_deref().unwrap_or("none known"),
@@ -91,10 +93,12 @@ impl Page for Status {
             "master_list": format!("generation {}, version {}", status.master_list.0, status.master_list.1),
             "answered by": self.master,
         });
+
         out += &nested::text(&facts, nested::ORDERED);
         if let Some(backup) = &status.backup {
             out += &nested::entry("backups", &backup_of(backup), nested::ORDERED);
         }
+
         let members: saltern_wire::Map =
             status.members.iter().map(|member| (member.name.clone(), facts_of(member))).collect();
         out + &nested::entry("members", &members.into(), nested::ORDERED)
@@ -115,6 +119,7 @@ impl Page for Status {
             "MINIONS",
             "API",
         ]);
+
         table.lead(style::plain(&self.lead()).lines());
         for member in &status.members {
             table.row([
@@ -131,6 +136,7 @@ impl Page for Status {
                 member.endpoints.api.to_string(),
             ]);
         }
+
         table
     }
 }
@@ -197,6 +203,7 @@ fn catching_up(member: &MemberStatus) -> Option<(u64, String)> {
     if !matches!(member.role.as_str(), "joining" | "learner") {
         return None;
     }
+
     let all = last.saturating_add(lag);
     Some((last.saturating_mul(100) / all.max(1), format!("{last} of {all} entries, lacks {lag}")))
 }
@@ -215,6 +222,7 @@ fn facts_of(member: &MemberStatus) -> Value {
             "api": member.endpoints.api,
         });
     }
+
     let slowest = member
         .round_trip
         .map_or_else(String::new, |way| format!(" (p99 {})", latency(way.p99_us, 2)));
@@ -232,12 +240,14 @@ fn facts_of(member: &MemberStatus) -> Value {
         "minions": or_unknown(known(member.minions)),
         "api": member.endpoints.api,
     });
+
     if let Some(files) = &member.files {
         facts["files"] = files.to_string().into();
         if !files.problems.is_empty() {
             facts["sources"] = files.problems.clone().into();
         }
     }
+
     facts
 }
 
@@ -306,6 +316,7 @@ mod tests {
             backup: None,
             warnings: Vec::new(),
         };
+
         Status { status, master: "m1".into() }
     }
 
@@ -318,12 +329,14 @@ mod tests {
             kept: 2,
             ..BackupStatus::default()
         };
+
         page.status.backup = Some(BackupStatus { age_seconds: Some(75), ..backup.clone() });
         let nested = style::plain(&text(&page, Format::Nested));
         assert!(
             nested.contains("age:\n        75 s") && nested.contains("last attempt:\n        done"),
             "{nested}"
         );
+
         page.status.backup =
             Some(BackupStatus { failure: Some("the disk is full".into()), ..backup });
         let nested = style::plain(&text(&page, Format::Nested));
@@ -342,6 +355,7 @@ mod tests {
             state: MasterState::Draining,
             ..member("m3", true)
         };
+
         assert_eq!(part_of(&far), "joining 25 %, draining");
         assert_eq!(catching_up(&far), Some((25, "1000 of 4000 entries, lacks 3000".into())));
         assert_eq!(part_of(&member("m1", true)), "leader");
@@ -356,6 +370,7 @@ mod tests {
             ),
             "{nested}"
         );
+
         let order = [
             "members:",
             "    m1:",
@@ -366,6 +381,7 @@ mod tests {
             "    m2:",
             "not known",
         ];
+
         let at: Vec<usize> = order
             .iter()
             .map(|part| nested.find(part).unwrap_or_else(|| panic!("{part}: {nested}")))
@@ -378,6 +394,7 @@ mod tests {
                 && nested.contains("1.23 ms (p99 9.87 ms)"),
             "{nested}"
         );
+
         let expect = "\
 quorum: NO
 failure tolerance: 0

@@ -15,6 +15,7 @@ pub(super) async fn run(ttl: Duration, uses: u32, session: &mut Session) -> Resu
     let token: JoinTokenView = session.fresh(answer)?;
     let expires = token.expires;
     session.screen.show(&Token(token))?;
+
     if session.screen.format() == Format::Nested {
         session.screen.note(&format!(
             "On the new machine: saltern-master join, which asks for it. \

@@ -72,6 +72,7 @@ pub async fn run(
         let message = format!("{} exists: choose another name", file.display());
         return Err(CliError::Usage(message));
     }
+
     let mut parts = Vec::new();
     let mut client = global.client(Arc::clone(&entropy))?;
     parts.push(("about.json", about(now)));
@@ -92,6 +93,7 @@ pub async fn run(
         };
         files.push((name, text.into_bytes()));
     }
+
     files.push(("logs.txt".to_owned(), LOGS.as_bytes().to_vec()));
 
     let bytes = archive::pack(&files, now / 1_000_000).map_err(CliError::Output)?;
@@ -152,6 +154,7 @@ async fn ask(
     for (name, path) in [("metrics.txt", "/metrics"), ("readyz.txt", "/readyz?verbose")] {
         parts.push((name, text(client, path).await));
     }
+
     screen.progress("")?;
     Ok(())
 }
@@ -170,6 +173,7 @@ fn presence(list: &MinionList) -> Value {
         let before = masters.get(&name).and_then(Value::as_u64).unwrap_or(0);
         masters.insert(name, (before + 1).into());
     };
+
     for minion in &list.minions {
         count(match (minion.presence, &minion.master) {
             (Presence::Connected, Some(master)) => format!("connected to {master}"),
@@ -178,6 +182,7 @@ fn presence(list: &MinionList) -> Value {
             (Presence::Unknown, _) => "unknown".into(),
         });
     }
+
     json!({ "minions": list.minions.len(), "masters_heard": list.masters_heard, "masters_all": list.masters_all, "presence": masters })
 }
 

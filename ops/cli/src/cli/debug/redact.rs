@@ -74,6 +74,7 @@ pub fn redact_text(text: &str) -> String {
             inside_pem = false;
         }
     }
+
     out
 }
 
@@ -90,6 +91,7 @@ fn redact_line(line: &str) -> String {
             out.push(c);
         }
     }
+
     out.push_str(&kept(&run));
     match spoken(&out) {
         Some(at) => {
@@ -135,6 +137,7 @@ mod tests {
             "pem": "-----BEGIN PRIVATE KEY-----\nMC4CAQ\n-----END PRIVATE KEY-----\nafter",
             "list": [{"password": "hunter2"}],
         });
+
         let expect = json!({
             "state_secret": REDACTED, "join": {"token": REDACTED}, "note": format!("it is {REDACTED} there"), "other": REDACTED,
             "cluster": hex, "ca_fingerprint": hex, "tokens_max": 5, "address": "10.0.0.1:4505", "jid": "20261123000630290107",

@@ -31,5 +31,6 @@ pub fn judge(masters: &[MemberStatus], minions: &[MinionView]) -> Vec<Finding> {
         }
         findings.push(Finding::warning("congestion", &subject, refusal, REMEDY));
     }
+
     findings
 }

@@ -81,6 +81,7 @@ pub fn judge_minion(minion: &MinionView) -> Option<Finding> {
     if minion.cloned.is_some() {
         return Some(Finding::error("minions", id, CLONED, remedy_for_clone(&minion.id)));
     }
+
     let remedy = format!(
         "make room, or make the directory writable: by `saltern run {id} cmd.run …` while its \
          reserve lasts, else on the host"
@@ -156,11 +157,13 @@ fn quorum(status: &ClusterStatus) -> Finding {
         status.failure_tolerance,
         status.leader.as_deref().unwrap_or("none")
     );
+
     if !status.quorum {
         let remedy =
             "bring masters back; where they are lost for ever: saltern-master recover plan";
         return Finding::error("quorum", "cluster", text, remedy);
     }
+
     match (status.failure_tolerance, voters) {
         (0, 1) => Finding::warning(
             "quorum",
@@ -193,12 +196,14 @@ fn member(member: &MemberStatus) -> Finding {
             format!("join it anew under a fresh number: saltern-master rejoin on {name}"),
         );
     }
+
     if !member.reachable {
         let remedy = format!(
             "look at it: systemctl status saltern-master on {name}, then the network to it"
         );
         return Finding::error("members", name, "it does not answer", remedy);
     }
+
     match member.lag {
         Some(lag) if lag > LAG_NOTE => {
             let remedy =
@@ -257,6 +262,7 @@ fn versions(status: &ClusterStatus, own: &str) -> Finding {
             found.entry(version).or_default().push(&member.name);
         }
     }
+
     let told: Vec<String> =
         found.iter().map(|(version, names)| format!("{version} ({})", names.join(", "))).collect();
     let text = format!(
@@ -264,6 +270,7 @@ fn versions(status: &ClusterStatus, own: &str) -> Finding {
         told.join(" and "),
         status.level
     );
+
     if found.len() > 1 {
         Finding::warning(
             "versions",
@@ -284,6 +291,7 @@ fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
         .iter()
         .filter_map(|member| Some((member.round_trip?.p99_us, &member.name)))
         .max();
+
     let Some(timing) = &status.timing else {
         return Finding::warning(
             "round_trips",
@@ -292,6 +300,7 @@ fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
             "upgrade it",
         );
     };
+
     let far = worst.map_or_else(
         || "nothing measured yet".to_owned(),
         |(us, name)| format!("p99 from {answered_by} at most {} (to {name})", latency(us, 2)),
@@ -302,6 +311,7 @@ fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
                       saltern config set profile auto";
         return Finding::error("round_trips", "cluster", format!("{text}; {unfit}"), remedy);
     }
+
     if timing.mismatched_masters.is_empty() {
         Finding::ok("round_trips", "cluster", text)
     } else {
@@ -328,6 +338,7 @@ fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
             remedy,
         ));
     }
+
     Some(match backup.age_seconds {
         Some(age) if age > BACKUP_OLD_S => {
             let text = format!("the newest backup is {} h old", age / 3_600);
@@ -363,6 +374,7 @@ pub fn judge_reached(reached: &[Reached]) -> Vec<Finding> {
                 Some(format!("{what} {address} ({})", cause.as_ref()?))
             })
             .collect();
+
         findings.push(if closed.is_empty() {
             let open: Vec<&str> =
                 master.ports.iter().map(|(_, address, _)| address.as_str()).collect();
@@ -377,9 +389,11 @@ pub fn judge_reached(reached: &[Reached]) -> Vec<Finding> {
                 remedy,
             )
         });
+
         findings.extend(certificate(master));
         findings.extend(clock_of(master));
     }
+
     findings
 }
 
@@ -473,6 +487,7 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
         }
         None => {}
     }
+
     findings.extend(local.sync_us.as_ref().map(|measured| sync(&local.dir, measured)));
     if let Some((free, all)) = local.space.filter(|(_, all)| *all > 0) {
         let percent = free.saturating_mul(100) / all;
@@ -486,6 +501,7 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
             _ => Finding::ok("disk", here, text),
         });
     }
+
     let needed = DESCRIPTORS_OWN + DESCRIPTORS_PER_MINION * status.minions_accepted;
     for (process, files_max) in &local.files_max {
         let text = format!(
@@ -493,6 +509,7 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
              it needs {needed} if all {} minions come to it",
             status.minions_accepted
         );
+
         findings.push(if *files_max < needed {
             Finding::error(
                 "limits",
@@ -504,6 +521,7 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
             Finding::ok("limits", here, text)
         });
     }
+
     findings
 }
 
@@ -590,48 +608,56 @@ mod tests {
         let judged =
             |change: fn(&mut serde_json::Value)| judge_cluster(&status(change), "m1", "0.1.0");
         check(&judged(|s| s["quorum"] = json!(false)), "quorum", Verdict::Error, "quorum NO");
+
         check(
             &judged(|s| s["failure_tolerance"] = json!(0)),
             "quorum",
             Verdict::Error,
             "tolerance 0",
         );
+
         check(
             &judged(|s| s["members"][1]["reachable"] = json!(false)),
             "members",
             Verdict::Error,
             "does not answer",
         );
+
         check(
             &judged(|s| s["members"][1]["quarantined"] = json!("torn")),
             "members",
             Verdict::Error,
             "torn",
         );
+
         check(
             &judged(|s| s["members"][2]["lag"] = json!(20_000)),
             "members",
             Verdict::Warning,
             "lacks 20000",
         );
+
         check(
             &judged(|s| s["members"][2]["version"] = json!("0.2.0")),
             "versions",
             Verdict::Warning,
             "0.2.0 (m3)",
         );
+
         check(
             &judged(|s| s["timing"]["latency_warning"] = json!("too far")),
             "round_trips",
             Verdict::Error,
             "too far",
         );
+
         check(
             &judged(|s| s["timing"]["mismatched_masters"] = json!(["m3"])),
             "round_trips",
             Verdict::Warning,
             "m3",
         );
+
         let backup = |s: &mut serde_json::Value| {
             s["backup"] = json!({"dir": "/b", "bytes": 0, "kept": 0, "failure": "no space"});
         };
@@ -675,9 +701,11 @@ mod tests {
                 certificate: Some(Ok(900)),
                 clock_ahead_s: Some(-1),
             };
+
             change(&mut reached);
             judge_reached(&[reached])
         };
+
         assert_eq!(faults(&master(|_| {})), []);
         check(
             &master(|m| m.ports[0].2 = Some("refused".into())),
@@ -685,24 +713,28 @@ mod tests {
             Verdict::Error,
             "m:4505 (refused)",
         );
+
         check(
             &master(|m| m.certificate = Some(Ok(9))),
             "certificates",
             Verdict::Warning,
             "in 9 days",
         );
+
         check(
             &master(|m| m.certificate = Some(Ok(-3))),
             "certificates",
             Verdict::Error,
             "ended 3 days ago",
         );
+
         check(
             &master(|m| m.certificate = Some(Err("unknown".into()))),
             "certificates",
             Verdict::Error,
             "unknown",
         );
+
         check(&master(|m| m.clock_ahead_s = Some(30)), "clock", Verdict::Warning, "30 s ahead");
         check(
             &master(|m| m.clock_ahead_s = Some(-3_600)),
@@ -722,9 +754,11 @@ mod tests {
                 files_max: [(7, 65_536)].into(),
                 clock_synced: Some(true),
             };
+
             change(&mut local);
             judge_local(&local, &status(|_| {}))
         };
+
         assert_eq!(faults(&local(|_| {})), []);
         check(
             &local(|l| l.sync_us = Some(Ok((9_000, 30_000)))),
@@ -732,26 +766,31 @@ mod tests {
             Verdict::Warning,
             "p99 30.00 ms",
         );
+
         check(
             &local(|l| l.sync_us = Some(Ok((9_000, 300_000)))),
             "disk",
             Verdict::Error,
             "p99 300.00 ms",
         );
+
         check(
             &local(|l| l.sync_us = Some(Err("denied".into()))),
             "disk",
             Verdict::Warning,
             "denied",
         );
+
         check(&local(|l| l.space = Some((10 << 30, 100 << 30))), "disk", Verdict::Warning, "10 %");
         check(&local(|l| l.space = Some((1 << 30, 100 << 30))), "disk", Verdict::Error, "1 %");
+
         check(
             &local(|l| l.files_max = [(7, 1_024)].into()),
             "limits",
             Verdict::Error,
             "needs 2248",
         );
+
         check(
             &local(|l| l.clock_synced = Some(false)),
             "clock",

@@ -45,6 +45,7 @@ async fn reach(member: &MemberStatus, ca: Fingerprint) -> Reached {
         ("masters", &ends.mesh),
         ("API", &ends.api),
     ];
+
     let open = named
         .map(|(what, address)| async move { (what, address.to_string(), closed(address).await) });
     let ports = futures::future::join_all(open).await;
@@ -104,6 +105,7 @@ async fn told_time<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
         .write_all(b"GET /livez HTTP/1.1\r\nhost: saltern\r\nconnection: close\r\n\r\n")
         .await
         .ok()?;
+
     let mut head = Vec::new();
     let mut piece = [0; 1_024];
     while head.len() < HEAD_BYTES_MAX && !head.windows(4).any(|window| window == b"\r\n\r\n") {
@@ -113,6 +115,7 @@ async fn told_time<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
         }
         head.extend_from_slice(&piece[..read]);
     }
+
     date(&String::from_utf8_lossy(&head))
 }
 
@@ -139,6 +142,7 @@ pub async fn machine(dir: &Path) -> Local {
         });
         (syncs(&path), space, files_max())
     });
+
     let (sync_us, space, files_max) =
         measured.await.unwrap_or((Err("it was given up".into()), None, BTreeMap::new()));
     Local {
@@ -158,6 +162,7 @@ fn syncs(dir: &Path) -> Result<(u64, u64), String> {
         .prefix(".saltern-doctor-")
         .tempfile_in(dir)
         .map_err(|error| error.to_string())?;
+
     let mut took = Vec::with_capacity(SYNCS);
     for _ in 0..SYNCS {
         let begun = clock.monotonic();
@@ -166,6 +171,7 @@ fn syncs(dir: &Path) -> Result<(u64, u64), String> {
             .map_err(|error| error.to_string())?;
         took.push(cast::micros(clock.monotonic().saturating_sub(begun)));
     }
+
     took.sort_unstable();
     Ok((took[SYNCS / 2], took[SYNCS * 99 / 100]))
 }
@@ -218,6 +224,7 @@ mod tests {
             ),
             Some(1_795_392_555)
         );
+
         assert_eq!(date("HTTP/1.1 200 OK\r\n\r\n"), None);
         let myself = Process::myself().expect("/proc is mounted");
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
@@ -226,8 +233,10 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let (p50, p99) = syncs(dir.path()).expect("it can be written");
         assert!(p50 <= p99, "{p50} {p99}");
+
         let left: Vec<_> = std::fs::read_dir(dir.path()).expect("a directory").collect();
         assert!(left.is_empty(), "{left:?}");
+
         // A directory of this test's own: packages of the system may make /nonexistent, which they
         // call a home.
         assert!(syncs(&dir.path().join("missing")).is_err());

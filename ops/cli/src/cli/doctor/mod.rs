@@ -136,6 +136,7 @@ pub async fn run(
     let findings = examine(&arguments, global, entropy, screen).await?;
     let wrong = findings.iter().filter(|finding| finding.verdict == Verdict::Error).count();
     screen.show(&Findings(findings))?;
+
     if wrong > 0 {
         screen.error(&if wrong == 1 {
             "1 thing is wrong".into()
@@ -168,21 +169,25 @@ pub(super) async fn examine(
     {
         findings.extend(secrets.value.wrong_dealers.iter().map(dealers::judge_dealer));
     }
+
     // Only admins are answered, and a master that cannot render now shows in other findings.
     if let Ok(report) = client.get("/v1/pillar", "").await {
         findings.extend(pillar::judge_pillar(&report.value, &report.master));
     }
+
     screen.progress("reaching every port of every master …")?;
     let reached = look::masters(&status).await;
     match judge::judge_outside(&reached, &client.server()) {
         Some(finding) => findings.push(finding),
         None => findings.extend(judge_reached(&reached)),
     }
+
     if !arguments.no_local {
         screen.progress("measuring this machine …")?;
         let local = look::machine(&arguments.data_dir).await;
         findings.extend(judge_local(&local, &status));
     }
+
     screen.progress("")?;
     Ok(findings)
 }
@@ -210,10 +215,12 @@ impl Page for Findings {
                 style::paint(HEAD, &style::clean(&head)),
                 style::clean(&finding.text)
             );
+
             if let Some(remedy) = &finding.remedy {
                 out += &format!("      → {}\n", style::clean(remedy));
             }
         }
+
         out
     }
 

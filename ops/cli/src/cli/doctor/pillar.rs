@@ -19,6 +19,7 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
         trusts_job_pillar,
         trusts_pillarenv,
     } = report;
+
     let broken = |error: &String| {
         Finding::error(CHECK, master, error, "mend it: no state run starts without its pillar")
     };
@@ -34,11 +35,13 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
     } else if errors.is_empty() && *rendered > 0 {
         findings.push(Finding::ok(CHECK, master, format!("renders for all {rendered} minions")));
     }
+
     for other in differing {
         let text = format!(
             "its settings differ from those of {master}, so a minion's pillar depends on its \
              master"
         );
+
         findings.push(Finding::error(
             CHECK,
             other,
@@ -46,6 +49,7 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
             "give all masters the same keys for pillar in master.yaml",
         ));
     }
+
     for environment in unmerged {
         let text = format!(
             "the top.sls of {environment} counts only with pillarenv={environment} of an admin"
@@ -54,6 +58,7 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
                       true` on all masters";
         findings.push(Finding::warning(CHECK, "cluster", text, remedy));
     }
+
     if *trusts_job_pillar {
         let text = "pillar_trust_job_pillar is on, so an operator can read the pillar of other \
                     minions with pillar=";
@@ -64,6 +69,7 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
             "remove that key from master.yaml on all masters",
         ));
     }
+
     if *trusts_pillarenv {
         let text = "pillar_trust_pillarenv is on, so a minion can choose any environment's top.sls \
                     with pillarenv";
@@ -74,6 +80,7 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
             "remove that key from master.yaml on all masters",
         ));
     }
+
     for place in exposed {
         let remedy = "if that pillar is private, go by id or by label: G@labels:NAME:VALUE";
         findings.push(Finding::warning(
@@ -83,11 +90,13 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
             remedy,
         ));
     }
+
     if !old_secrets.is_empty() {
         let text = format!(
             "older than the state secret, so known to any master removed since: {}",
             old_secrets.join(", ")
         );
+
         findings.push(Finding::warning(
             "secrets",
             "cluster",
@@ -95,5 +104,6 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
             "give them new values: saltern secret set NAME",
         ));
     }
+
     findings
 }

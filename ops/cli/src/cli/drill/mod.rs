@@ -84,6 +84,7 @@ fn load(wanted: &str) -> Result<Scenario, CliError> {
     if let Some((name, text)) = SHIPPED.iter().find(|(name, _)| *name == wanted) {
         return scenario::parse(&format!("{name}.yaml"), text).map_err(usage);
     }
+
     let path = PathBuf::from(wanted);
     if !wanted.contains(['/', '.']) {
         let known: Vec<&str> = SHIPPED.iter().map(|(name, _)| *name).collect();
@@ -93,6 +94,7 @@ fn load(wanted: &str) -> Result<Scenario, CliError> {
         );
         return Err(CliError::Usage(message));
     }
+
     let refuse = |cause: String| CliError::Input { path: path.clone(), cause };
     let length = std::fs::metadata(&path).map_err(|error| refuse(error.to_string()))?.len();
     if length > FILE_BYTES_MAX {
@@ -100,6 +102,7 @@ fn load(wanted: &str) -> Result<Scenario, CliError> {
             "it has {length} bytes, a scenario has at most {FILE_BYTES_MAX}"
         )));
     }
+
     let text = std::fs::read_to_string(&path).map_err(|error| refuse(error.to_string()))?;
     scenario::parse(wanted, &text).map_err(usage)
 }
@@ -112,6 +115,7 @@ fn reports_dir(given: Option<PathBuf>) -> Result<PathBuf, CliError> {
             std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".local/state"))
         })
     };
+
     given.or_else(|| from_home().map(|state| state.join("saltern/drills"))).ok_or_else(|| {
         CliError::Usage(
             "there is no HOME to keep reports in: name a directory with --reports DIR".into(),
@@ -133,10 +137,12 @@ fn show_reports(
         screen.show(&shown::Runs(found))?;
         return Ok(0);
     };
+
     let place = match wanted {
         "latest" => found.len().checked_sub(1),
         beginning => found.iter().position(|(_, report)| report.drill.starts_with(beginning)),
     };
+
     let Some(place) = place else {
         screen.error(&format!(
             "no run {wanted:?} is kept in {}: see `saltern drill report`",
@@ -144,6 +150,7 @@ fn show_reports(
         ))?;
         return Ok(1);
     };
+
     let (path, report): (PathBuf, Report) = found.swap_remove(place);
     let code = report.findings.verdict.exit_code();
     screen.show(&shown::Shown(report))?;
@@ -160,9 +167,11 @@ mod tests {
         assert_eq!(load("leader-crash").expect("shipped").id, "leader-crash");
         let unknown = load("leader-crush").expect_err("there is none").to_string();
         assert!(unknown.contains("leader-crush") && unknown.contains("stampede"), "{unknown}");
+
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("mine.yaml").display().to_string();
         assert!(load(&path).expect_err("not there").to_string().contains("mine.yaml"));
+
         std::fs::write(&path, "id: mine\ntitel: x\n").expect("written");
         let wrong = load(&path).expect_err("wrong");
         assert_eq!(wrong.exit_code(), super::super::EXIT_USAGE);

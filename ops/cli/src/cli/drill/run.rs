@@ -77,6 +77,7 @@ pub(super) async fn run(
 ) -> Result<u8, CliError> {
     let scenario = load(&arguments.scenario)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+
     let prepared = prepare(scenario, &arguments, global, Arc::clone(&entropy)).await?;
     let page = shown::Planned {
         scenario: prepared.scenario.clone(),
@@ -85,16 +86,19 @@ pub(super) async fn run(
         cluster: prepared.status.cluster.to_string(),
         canaries: prepared.canaries.clone(),
     };
+
     if plan_only || arguments.dry_run {
         let refused = !page.plan.refused.is_empty();
         screen.show(&page)?;
         return Ok(if refused { EXIT_GUARDRAIL } else { 0 });
     }
+
     screen.note(page.text().trim_end())?;
     if !prepared.plan.refused.is_empty() {
         screen.error("the drill is not begun: see above")?;
         return Ok(EXIT_GUARDRAIL);
     }
+
     confirm(&prepared.status.cluster.to_string(), arguments.confirm.as_deref(), screen)?;
     let reports = reports_dir(arguments.reports.clone())?;
     perform(prepared, arguments.sacrifice, &reports, &clock, entropy, screen).await
@@ -109,6 +113,7 @@ async fn prepare(
     let seed = arguments.seed.unwrap_or_else(|| u64::from_be_bytes(draw(&*entropy)) >> 12);
     let servers = global.servers()?;
     let token = servers.iter().find_map(|server| server.token()).cloned();
+
     let Discovery { clients, status } = Clients::discover(servers, token, entropy).await?;
     let mut scene = Scene::of(&status);
     let mut digest = String::new();
@@ -122,6 +127,7 @@ async fn prepare(
             scene.reached.insert(name);
         }
     }
+
     let minions = clients.any().get::<MinionList>("/v1/minions", "").await?.value;
     let connected: Vec<String> = minions
         .minions
@@ -138,9 +144,11 @@ async fn prepare(
             "--sacrifice {name}: no minion of this name is accepted"
         )));
     }
+
     let canaries = canaries(&scenario, arguments, connected, seed)?;
     let plan = plan(&scenario, &scene);
     let floor = Floor::of(&scenario, &scene);
+
     let forecast = if plan.offline.is_empty() {
         None
     } else {
@@ -153,12 +161,14 @@ async fn prepare(
             .ok()
             .map(|answer| answer.value)
     };
+
     let mut versions: BTreeMap<String, String> = status
         .members
         .iter()
         .map(|member| (member.name.clone(), member.version.clone().unwrap_or_else(|| "?".into())))
         .collect();
     versions.insert("saltern".into(), env!("CARGO_PKG_VERSION").into());
+
     Ok(Prepared {
         clients,
         status,
@@ -188,6 +198,7 @@ fn canaries(
     if !arguments.canaries.is_empty() {
         return Ok(arguments.canaries.clone());
     }
+
     connected.retain(|name| Some(name) != arguments.sacrifice.as_ref());
     connected.sort_by_cached_key(|name| drawn(seed, name));
     connected.truncate(scenario.probes.canaries as usize);
@@ -227,9 +238,11 @@ fn confirm(cluster: &str, given: Option<&str>, screen: &mut Screen) -> Result<()
             return Err(CliError::Usage(message));
         }
     };
+
     if given.len() >= CONFIRM_DIGITS_MIN && cluster.starts_with(given) {
         return Ok(());
     }
+
     Err(CliError::Usage(format!("this is the cluster {cluster}, not {given:?}: nothing was done")))
 }
 
@@ -255,26 +268,31 @@ async fn perform(
         first_value: wall_us,
         clock: Arc::clone(clock),
     };
+
     let began = clock.monotonic();
     let interrupted = CancellationToken::new();
+
     // From here on no signal ends this program before everything is undone.
     let listening = tokio::spawn(listen(asked_to_end(), interrupted.clone()));
     conduct.begin().await?;
     let mut told = Narrator::new();
     let mut outcome = conduct.run(interrupted, &mut told).await;
     told.hush();
+
     // Stderr may be closed: the report is made all the same.
     let _ = screen.note("reading what became of every job …");
     conduct.tally(&mut outcome).await;
     listening.abort();
     let Outcome { notes, aborted } = outcome;
     let took_ms = cast::millis(clock.monotonic().saturating_sub(began));
+
     let findings = judge(
         &prepared.scenario.objectives,
         &notes,
         &prepared.plan.losing_minions,
         aborted.as_ref(),
     );
+
     let aborted = aborted.map(|reason| reason.to_string());
     let cluster = prepared.status.cluster.to_string();
     let report = Report {
@@ -298,6 +316,7 @@ async fn perform(
         seed: prepared.seed,
         canaries: prepared.canaries,
     };
+
     // The masters first: they are there when this machine's disk or terminal is not.
     hand_in(&prepared.clients, &report, screen).await;
     finish(&report, &notes, reports, screen)
@@ -331,7 +350,9 @@ fn finish(
             format!("{}: {error}", reports.display()),
         ))
     })?;
+
     screen.show(&shown::Shown(report.clone()))?;
+
     // If stderr is closed, the exit code still gives the verdict.
     let _ = screen.note(&format!("The report: {}", dir.join("report.html").display()));
     Ok(report.findings.verdict.exit_code())
@@ -370,14 +391,17 @@ mod tests {
             seed: None,
             reports: None,
         };
+
         let connected: Vec<String> = (0..20).map(|number| format!("m{number}")).collect();
         let draw =
             |seed| canaries(&scenario, &arguments(&[]), connected.clone(), seed).expect("drawn");
         assert_eq!((draw(1), draw(1).len()), (draw(1), 3));
+
         let all: std::collections::BTreeSet<String> = (0..40).flat_map(draw).collect();
         assert!(all.len() > 10 && !all.contains("m5"), "{all:?}");
         let named = canaries(&scenario, &arguments(&["m7"]), connected.clone(), 1).expect("named");
         assert_eq!(named, ["m7"]);
+
         let absent =
             canaries(&scenario, &arguments(&["x"]), connected, 1).expect_err("absent").to_string();
         assert!(absent.contains("--canaries x"), "{absent}");
@@ -389,6 +413,7 @@ mod tests {
         let mut asked = |given| confirm("4f1c2a90b7d3", Some(given), &mut screen).is_ok();
         assert!(asked("4f1c2a90") && asked("4f1c2a90b7d3"));
         assert!(!asked("4f1c") && !asked("") && !asked("4f1c2a91") && !asked("4f1c2a90b7d35"));
+
         let wrong = confirm("4f1c2a90b7d3", Some("00000000"), &mut screen)
             .expect_err("another one")
             .to_string();

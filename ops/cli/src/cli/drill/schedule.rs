@@ -42,6 +42,7 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
             arguments.scenario
         )));
     }
+
     let scenario = load(&arguments.scenario)?;
     let words = [&arguments.scenario, &arguments.on_calendar, &arguments.confirm, &arguments.user];
     let others = arguments.servers.iter().chain(&arguments.sacrifice);
@@ -54,11 +55,13 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
             "{word:?} cannot stand in a unit: line ends, quotes and % mean something there"
         )));
     }
+
     let name = format!("saltern-drill-{}", scenario.id);
     let units = [
         (format!("{name}.service"), service(arguments, &scenario.title)),
         (format!("{name}.timer"), timer(arguments, &scenario.title)),
     ];
+
     match &arguments.write {
         None => {
             for (file, text) in &units {
@@ -77,11 +80,13 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
                 })?;
                 screen.note(&format!("wrote {}", path.display()))?;
             }
+
             screen.note(&format!(
                 "Switch it on: systemctl daemon-reload && systemctl enable --now {name}.timer"
             ))?;
         }
     }
+
     Ok(0)
 }
 
@@ -91,6 +96,7 @@ fn service(arguments: &ScheduleArguments, title: &str) -> String {
         .as_ref()
         .map(|servers| format!("Environment=\"SALTERN_SERVER={servers}\"\n"))
         .unwrap_or_default();
+
     format!(
         "[Unit]\n\
          Description=Saltern drill: {title}\n\
@@ -153,6 +159,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let mut screen = Screen::standard(Format::Nested, ColorWhen::Never);
         assert_eq!(run(&arguments(dir.path().into()), &mut screen).expect("written"), 0);
+
         let service =
             std::fs::read_to_string(dir.path().join("saltern-drill-leader-crash.service"))
                 .expect("there");
@@ -162,6 +169,7 @@ mod tests {
         ] {
             assert!(service.contains(words), "{service}");
         }
+
         let timer = std::fs::read_to_string(dir.path().join("saltern-drill-leader-crash.timer"))
             .expect("there");
         assert!(timer.contains("OnCalendar=Tue *-*-* 10:00\n"), "{timer}");
@@ -178,6 +186,7 @@ mod tests {
                 .to_string()
                 .contains("cannot stand in a unit")
         );
+
         let mut near = arguments("/nowhere".into());
         near.scenario = "drills/mine.yaml".into();
         assert!(

@@ -70,11 +70,13 @@ impl Planned {
             scenario.id,
             self.cluster
         );
+
         let mut say = |what: &str, words: String| {
             // Writing into a text cannot fail.
             let _ = writeln!(out, "{:<16}{words}", format!("{what}:"));
         };
         say("expected", scenario.hypothesis.clone());
+
         for (place, step) in plan.steps.iter().enumerate() {
             let at = step
                 .at_ms
@@ -83,6 +85,7 @@ impl Planned {
                 .unwrap_or_default();
             say(&format!("step {}", place + 1), format!("{}{at}", step.description));
         }
+
         let gone: Vec<&str> = plan.offline.iter().map(String::as_str).collect();
         if gone.is_empty() {
             say("takes away", "no master".into());
@@ -96,6 +99,7 @@ impl Planned {
                 ),
             );
         }
+
         match self.forecast.as_ref().map(|forecast| (forecast.write_gap_ms, forecast.minions_moved))
         {
             None => {}
@@ -113,10 +117,12 @@ impl Planned {
                 );
             }
         }
+
         let minions = scenario
             .objectives
             .minion_gap_p99_ms
             .map(|ms| format!(", minion gap p99 ≤ {}", human_millis(ms)));
+
         let gap = human_millis(scenario.objectives.write_gap_ms);
         let lost = scenario.objectives.lost;
         let duplicated = scenario.objectives.duplicated;
@@ -127,6 +133,7 @@ impl Planned {
                 minions.unwrap_or_default()
             ),
         );
+
         match self.canaries.as_slice() {
             [] => say(
                 "canaries",
@@ -134,9 +141,11 @@ impl Planned {
             ),
             canaries => say("canaries", canaries.join(", ")),
         }
+
         for refused in &plan.refused {
             say("NOT ALLOWED", style::paint(BAD, refused));
         }
+
         out
     }
 }
@@ -161,9 +170,11 @@ impl Page for Planned {
                 step.description.clone(),
             ]);
         }
+
         for refused in &self.plan.refused {
             table.note(format!("not allowed: {refused}"));
         }
+
         table
     }
 }
@@ -193,6 +204,7 @@ impl Page for Shown {
         if let Some(reason) = &report.aborted {
             say("broken off", reason);
         }
+
         for held in &findings.objectives {
             let met = match held.met {
                 Some(true) => style::paint(TEXT, "met"),
@@ -201,6 +213,7 @@ impl Page for Shown {
             };
             say(&held.name, &format!("{} ({}) {met}", held.measured, held.objective));
         }
+
         let recovery = findings.recovery;
         let part =
             |what: &str, ms: Option<u64>| ms.map(|ms| format!("{what} {}", human_millis(ms)));
@@ -210,13 +223,16 @@ impl Page for Shown {
             part("first write after", recovery.first_write_ms),
             part("all minions back after", recovery.minions_back_ms),
         ];
+
         let parts: Vec<String> = parts.into_iter().flatten().collect();
         if !parts.is_empty() {
             say("recovery", &parts.join(", "));
         }
+
         for [what, foretold, measured, off] in report.forecast_rows() {
             say(&format!("forecast, {what}"), &format!("{foretold}; it was {measured}: {off}"));
         }
+
         if let Some(previous) = &report.previous {
             let gap = human_millis(previous.write_gap_ms);
             say(
@@ -224,6 +240,7 @@ impl Page for Shown {
                 &format!("{}, write gap {gap} ({})", previous.verdict, previous.started),
             );
         }
+
         let counts = &findings.counts;
         say(
             "checked",
@@ -238,17 +255,21 @@ impl Page for Shown {
                 counts.not_run
             ),
         );
+
         for words in
             findings.lost.1.iter().chain(&findings.duplicated.1).chain(&findings.violations)
         {
             say("FOUND", &style::paint(BAD, &style::clean(words)));
         }
+
         for words in &findings.unknown {
             say("not found out", &style::clean(words));
         }
+
         for words in &report.follow_ups {
             say("to do", words);
         }
+
         out
     }
 
@@ -263,6 +284,7 @@ impl Page for Shown {
                 met.into(),
             ]);
         }
+
         table.note(format!("{}: {}", self.0.scenario.title, self.0.findings.verdict.name()));
         table
     }
@@ -308,6 +330,7 @@ impl Page for Runs {
             "LOST",
             "DUPLICATED",
         ]);
+
         for (_, report) in &self.0 {
             let findings = &report.findings;
             table.row([
@@ -321,6 +344,7 @@ impl Page for Runs {
                 findings.duplicated.0.to_string(),
             ]);
         }
+
         table
     }
 }

@@ -75,10 +75,12 @@ impl Voice for Narrator {
         if let Some(at_ms) = self.going.see(note) {
             self.now_ms = self.now_ms.max(at_ms);
         }
+
         let every = if self.spinner.is_hidden() { LINE_EVERY_MS } else { FRESH_EVERY_MS };
         if self.now_ms < self.line_ms + every {
             return;
         }
+
         self.line_ms = self.now_ms;
         let words = self.going.words(self.now_ms);
         if self.spinner.is_hidden() {
@@ -96,6 +98,7 @@ impl Going {
             self.phase = Some(*phase);
             return Some(*at_ms);
         }
+
         if let Note::Write { ended_ms, end, .. } = note {
             self.writes.push((*ended_ms, end.is_done()));
             if end.is_done() {
@@ -103,6 +106,7 @@ impl Going {
             }
             return Some(*ended_ms);
         }
+
         if let Note::Status { at_ms, leader, term, quorum, by, .. } = note {
             self.silent.remove(by);
             if let Some(leader) = leader.as_ref().filter(|_| *quorum)
@@ -112,10 +116,12 @@ impl Going {
             }
             return Some(*at_ms);
         }
+
         if let Note::Silent { at_ms, master } = note {
             self.silent.insert(master.clone());
             return Some(*at_ms);
         }
+
         if let Note::Moved { at_ms, minion, master, attached } = note {
             let masters = self.with.entry(minion.clone()).or_default();
             if *attached {
@@ -125,6 +131,7 @@ impl Going {
             }
             return Some(*at_ms);
         }
+
         None
     }
 
@@ -134,18 +141,22 @@ impl Going {
         let failed = self.writes.len() as u64 - well;
         let phase = self.phase.map_or("begins", Phase::name);
         let mut words = format!("{phase}: {} writes/s", well * 1_000 / WINDOW_MS);
+
         // Writing into a text cannot fail.
         if failed > 0 {
             let _ = write!(words, ", {failed} failed");
         }
+
         let gap = now_ms.saturating_sub(self.last_write);
         if gap >= 1_000 {
             let _ = write!(words, ", NO WRITE for {:.1} s", gap as f64 / 1e3);
         }
+
         match &self.leader {
             Some((term, leader)) => words.push_str(&format!(" · leader {leader} (term {term})")),
             None => words.push_str(" · no leader seen"),
         }
+
         let with = self.with.values().filter(|masters| !masters.is_empty()).count();
         let _ = write!(words, " · {with} of {} minions with a master", self.with.len());
         if !self.silent.is_empty() {
@@ -155,6 +166,7 @@ impl Going {
                 self.silent.iter().cloned().collect::<Vec<_>>().join(", ")
             );
         }
+
         words
     }
 }
@@ -168,6 +180,7 @@ mod tests {
     fn the_line_says_what_matters_in_an_outage() {
         let mut going = Going::default();
         going.see(&Note::Phase { at_ms: 0, phase: Phase::Injection });
+
         for (at_ms, end) in
             [(1_000, End::Done), (1_100, End::Done), (2_000, End::Refused("no quorum".into()))]
         {
@@ -181,24 +194,28 @@ mod tests {
                 entry: None,
             });
         }
+
         going.see(&Note::Moved {
             at_ms: 1,
             minion: "web-1".into(),
             master: "m1".into(),
             attached: true,
         });
+
         going.see(&Note::Moved {
             at_ms: 2,
             minion: "web-2".into(),
             master: "m2".into(),
             attached: true,
         });
+
         going.see(&Note::Moved {
             at_ms: 3,
             minion: "web-2".into(),
             master: "m2".into(),
             attached: false,
         });
+
         going.see(&Note::Silent { at_ms: 3, master: "m2".into() });
         assert_eq!(
             going.words(2_600),

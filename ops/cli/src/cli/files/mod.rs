@@ -174,10 +174,12 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
                     request.tree, request.environment
                 ))?;
             }
+
             let answer = session.client.post("/v1/files/remove", &request).await?;
             tell(&session.fresh(answer)?, session)?;
         }
     }
+
     Ok(0)
 }
 

@@ -56,6 +56,7 @@ impl Page for Environments {
                 paint(KEY, &format!("{tree}/{name}")),
                 current.commit.short()
             );
+
             text.extend(
                 current
                     .sources
@@ -63,6 +64,7 @@ impl Page for Environments {
                     .map(|source| format!("    {}\n", clean(&source_line(source)))),
             );
         }
+
         text
     }
 
@@ -82,6 +84,7 @@ impl Page for Environments {
                 masters.join(","),
             ]);
         }
+
         table
     }
 }
@@ -148,6 +151,7 @@ impl Page for Changes {
                     &format!("{}\n", paint(marked.map_or(PLAIN, |(_, style)| style), &clean(line)));
             }
         }
+
         text
     }
 

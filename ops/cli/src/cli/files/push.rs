@@ -60,8 +60,10 @@ pub(super) async fn run(
         let cause = "there is nothing to push; `saltern files remove` takes files away".into();
         return Err(CliError::Input { path: dir.path, cause });
     }
+
     let hashed = dir.hash(&scan, None).map_err(|error| unreadable(&dir, &error))?;
     let push = Arc::new(Push { dir, hashed, which, subject: saltern_wire::audit::words(&subject) });
+
     // Every attempt names the same predecessor, so a late one cannot undo another operator's push.
     let PushNeeds { missing, replaces } = push.offer(session).await?;
     let mut outcome = push.send(missing, replaces, session).await;
@@ -71,11 +73,13 @@ pub(super) async fn run(
         session.client.move_on();
         let Ok(needs) = push.offer(session).await else { break };
         let next = push.send(needs.missing, replaces, session).await;
+
         // That this attempt wrote nothing says nothing of one that may have.
         if next.is_ok() || !is_unknown {
             outcome = next;
         }
     }
+
     outcome.map(|pushed| Pushed { warnings: [scan.notes, pushed.warnings].concat(), ..pushed })
 }
 
@@ -96,6 +100,7 @@ impl Push {
             needs.missing.extend(part.missing);
             needs.replaces = part.replaces;
         }
+
         Ok(needs)
     }
 
@@ -112,6 +117,7 @@ impl Push {
             ("replaces", replaces.map(|id| id.to_string())),
             ("subject", Some(self.subject.clone())),
         ]);
+
         let kib = self.hashed.bytes_of(&missing).div_ceil(1024);
         session.screen.progress(&format!(
             "sending {kib} KiB to {}, and from there to a majority",
@@ -127,6 +133,7 @@ impl Push {
         });
         let answer = session.client.upload(&format!("/v1/files/push?{parameters}"), body).await;
         session.screen.progress("")?;
+
         match (answer, reading.await) {
             (Err(_), Ok(Err(error @ RepositoryError::Refused(_)))) => {
                 Err(unreadable(&self.dir, &error))
@@ -143,6 +150,7 @@ pub(crate) fn links(roots: Vec<PathBuf>, targets: Vec<PathBuf>) -> Result<Links,
         std::fs::metadata(path)
             .map_err(|error| CliError::Input { path: path.clone(), cause: error.to_string() })?;
     }
+
     for root in &roots {
         refuse_link_to_elsewhere(root, &targets)?;
     }
@@ -161,6 +169,7 @@ fn refuse_link_to_elsewhere(root: &Path, targets: &[PathBuf]) -> Result<(), CliE
     if !link.is_symlink() {
         return Ok(());
     }
+
     // The reader of the tree reports a dangling link.
     let Ok(real) = link.canonicalize() else { return Ok(()) };
 

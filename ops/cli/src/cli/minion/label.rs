@@ -26,6 +26,7 @@ pub(super) async fn run(
             None => change.set.extend([parse_label(word).map_err(CliError::Usage)?]),
         }
     }
+
     let answer = session
         .client
         .post(&format!("/v1/minions/{}/labels", segment(id.as_str())), &change)

@@ -117,6 +117,7 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
         MinionCommand::Label { id, labels } => return label::run(id, &labels, session).await,
         MinionCommand::Move { minions, to } => return moving::run(&minions, to, session).await,
     }
+
     Ok(0)
 }
 
@@ -150,6 +151,7 @@ fn about(minion: &MinionView) -> String {
         .master
         .as_ref()
         .map(|master| if connected { master.clone() } else { format!("was at {master}") });
+
     let parts = [
         minion.cloned.map(|_| CLONED.to_owned()),
         minion.storage_error.as_deref().map(|trouble| style::paint(BAD, &style::clean(trouble))),
@@ -214,6 +216,7 @@ impl Page for Listed {
             "VERSION",
             "LAST JOB",
         ]);
+
         for minion in &self.list.minions {
             table.row([
                 minion.id.to_string(),
@@ -225,6 +228,7 @@ impl Page for Listed {
                 minion.last_job.map(|jid| jid.to_string()).unwrap_or_default(),
             ]);
         }
+
         table.note(self.coverage.clone());
         table
     }
@@ -252,6 +256,7 @@ impl Shown {
             let presence = State::of(self.0.presence).word();
             map.insert("presence".into(), format!("{presence} ({coverage})").into());
         }
+
         map
     }
 }
@@ -271,6 +276,7 @@ impl Page for Shown {
         for (name, value) in self.facts().iter().filter(|(name, _)| *name != "grains") {
             table.row([name.clone(), text(value)]);
         }
+
         for (name, value) in self.0.grains.iter().flatten() {
             table.row([format!("grains.{name}"), text(value)]);
         }
@@ -318,6 +324,7 @@ mod tests {
             (page.document()["masters_heard"].clone(), page.document()["masters_all"].clone()),
             (2.into(), 3.into())
         );
+
         // A master of an older build does not say.
         let told = page.document();
         let mut older = told.as_object().expect("a mapping").clone();
@@ -342,17 +349,20 @@ mod tests {
                       unknown:\n\
                       connected 1 of 2 (2/3 masters)\n";
         assert_eq!(style::plain(&text(&page, Format::Nested)), expect);
+
         let known = MinionView {
             master: Some("m1".into()),
             version: Some("0.1.0".into()),
             round_trip_us: Some(1_250),
             ..minion("web-a", Presence::Connected)
         };
+
         assert_eq!(about(&known), "m1, 1.2 ms, version 0.1.0");
         assert_eq!(
             about(&MinionView { presence: Presence::Unknown, ..known }),
             "was at m1, version 0.1.0"
         );
+
         let said = [90, 1_250, 9_999, 10_000, 123_456].map(round_trip);
         assert_eq!(said, ["0.09 ms", "1.2 ms", "9.9 ms", "10 ms", "123 ms"]);
         assert_eq!(

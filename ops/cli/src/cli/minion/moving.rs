@@ -38,11 +38,13 @@ pub(super) async fn run(
     let ids: Vec<&str> =
         wanted.iter().map(String::as_str).filter(|word| MinionId::new(*word).is_ok()).collect();
     let named = Target { kind: TargetKind::List, expression: ids.join(",") };
+
     // With globs only, the list is empty, and an empty target is an error.
     let unmatched =
         if ids.is_empty() { Vec::new() } else { lookup::unmatched(&named, session).await? };
     let mut known = wanted.to_vec();
     known.retain(|word| !unmatched.iter().any(|missing| missing.minion.as_str() == word));
+
     let chosen = choose(&list.minions, if known.is_empty() { wanted } else { &known })?;
     let mut came = MoveReport::default();
     for page in chosen.chunks(MOVES_MAX) {
@@ -51,6 +53,7 @@ pub(super) async fn run(
             .map(|view| (view.id.clone(), view.master.clone().unwrap_or_default()))
             .collect();
         let request = MoveRequest { minions: from.clone(), to: to.clone(), ask: true };
+
         let asked = session.client.post("/v1/moves", &request).await?;
         let mut pending = came.take(session.fresh(asked)?, &from);
         let mut looks = LOOK_FOR.as_millis() / LOOK_EVERY.as_millis();
@@ -63,8 +66,10 @@ pub(super) async fn run(
             let looked = session.client.post("/v1/moves", &request).await?;
             pending = came.take(session.fresh(looked)?, &from);
         }
+
         came.stayed.extend(pending.into_iter().map(|minion| late(minion, &from)));
     }
+
     session.screen.show(&came)?;
     let code = lookup::report_unmatched(&unmatched, session)?;
     Ok(if came.stayed.is_empty() { code } else { 1 })
@@ -86,6 +91,7 @@ fn choose<'a>(
             return Err(CliError::Client(ClientError::Refused { failure }));
         }
     }
+
     Ok(minions
         .iter()
         .filter(|view| globs.iter().any(|glob| glob.matches(view.id.as_str())))
@@ -130,6 +136,7 @@ impl MoveReport {
                 None => drop(self.moved.insert(minion, Move { from: "-".into(), to })),
             }
         }
+
         self.stayed.extend(answer.stayed);
         answer.asked
     }
@@ -163,6 +170,7 @@ impl Page for MoveReport {
         for (Move { from, to }, count) in ways {
             out += &format!("    {from} -> {to}: {count}\n");
         }
+
         for Stayed { minion, reason } in &self.stayed {
             out += &format!("    {}: {reason}\n", style::paint(BAD, minion.as_str()));
         }
@@ -174,12 +182,15 @@ impl Page for MoveReport {
         for (minion, Move { from, to }) in &self.moved {
             table.row([minion.to_string(), from.clone(), to.clone(), "moved".into()]);
         }
+
         for minion in &self.unchanged {
             table.row([minion.to_string(), String::new(), String::new(), "there already".into()]);
         }
+
         for Stayed { minion, reason } in &self.stayed {
             table.row([minion.to_string(), String::new(), String::new(), reason.clone()]);
         }
+
         table.note(self.summary());
         table
     }
@@ -224,6 +235,7 @@ mod tests {
                 .map(|chosen| chosen.iter().map(|view| view.id.to_string()).collect::<Vec<_>>())
         };
         assert_eq!(chosen(&["web-*", "web-1"]).expect("two"), ["web-1", "web-2"], "each once");
+
         let error = chosen(&["web-*", "mail-*"]).expect_err("no mail server");
         assert_eq!(error.exit_code(), super::super::super::EXIT_NO_MATCH);
         let said = error.to_string();
@@ -244,6 +256,7 @@ mod tests {
         let moved = [(id("a"), "m2".to_owned()), (id("c"), "m1".to_owned())].into();
         let pending = came.take(MoveAnswer { moved, asked: vec![id("b"), id("e")], stayed }, &from);
         assert_eq!(pending, [id("b"), id("e")]);
+
         let moved = [(id("b"), "m2".to_owned())].into();
         let pending =
             came.take(MoveAnswer { moved, asked: vec![id("e")], stayed: Vec::new() }, &from);
@@ -255,6 +268,7 @@ mod tests {
             ),
             "{said}"
         );
+
         assert!(said.contains("    d: it is not connected\n"), "{said}");
         assert!(
             said.contains(
@@ -262,6 +276,7 @@ mod tests {
             ),
             "{said}"
         );
+
         assert_eq!(came.document()["moved"]["a"], serde_json::json!({ "from": "m1", "to": "m2" }));
     }
 }

@@ -42,6 +42,7 @@ impl Rate {
         let now = now.unix_micros();
         let from = now.saturating_sub(RATE_WINDOW_US);
         let jobs = newest.iter().take_while(|job| job.opened.unix_micros() >= from).count();
+
         // Every listed job lies inside: the list was too short for the whole window.
         let oldest = newest
             .last()
@@ -115,10 +116,12 @@ pub fn frame(
     if jobs.is_empty() {
         lines.push(Line::default().plain("no minion owes an answer"));
     }
+
     let shown = jobs.drain(..).skip(*scrolled).take(room);
     lines.extend(shown);
     lines.truncate(height.saturating_sub(1));
     lines.resize(height.saturating_sub(1), Line::default());
+
     lines.push(
         Line::default()
             .add(KEY, "q")
@@ -128,6 +131,7 @@ pub fn frame(
             .add(KEY, "↑↓")
             .plain(" scroll"),
     );
+
     lines.into_iter().map(|line| line.cut(width)).collect()
 }
 
@@ -138,6 +142,7 @@ fn head(sight: &Sight, trouble: Option<&str>, age: Duration) -> Vec<Line> {
     let first = Line::default()
         .add(HEAD, "saltern top")
         .plain(&format!("  {}  as seen by {master}", sight.as_of));
+
     let second = Line::default()
         .plain("quorum ")
         .add(color, quorum)
@@ -148,6 +153,7 @@ fn head(sight: &Sight, trouble: Option<&str>, age: Duration) -> Vec<Line> {
             status.leader.as_deref().unwrap_or("none"),
             status.term
         ));
+
     // All of them is what is expected, and the line is short.
     let heard = status.coverage.filter(|coverage| !coverage.is_whole());
     let heard = heard.map(|coverage| format!(" ({coverage})")).unwrap_or_default();
@@ -159,18 +165,21 @@ fn head(sight: &Sight, trouble: Option<&str>, age: Duration) -> Vec<Line> {
         status.jobs_open,
         active.len()
     ));
+
     let mut lines = vec![first, second, third];
     if let Some(stale_ms) = stale_ms {
         lines.push(
             Line::default().add(WARN, &format!("no quorum: this is {} s old", stale_ms / 1_000)),
         );
     }
+
     if let Some(trouble) = trouble {
         lines.push(
             Line::default()
                 .add(BAD, &format!("{trouble} (this picture is {} s old)", age.as_secs())),
         );
     }
+
     lines
 }
 
@@ -190,12 +199,14 @@ fn member(member: &MemberStatus, name: usize, region: usize) -> Line {
     let figure =
         |figure: Option<u64>| figure.map_or_else(|| "-".to_owned(), |figure| figure.to_string());
     let way = |us: Option<u64>| us.map_or_else(|| "-".to_owned(), |us| latency(us, 2));
+
     let (role, color) = match (&member.quarantined, member.reachable, member.role.as_str()) {
         (Some(_), ..) => ("quarantine", BAD),
         (None, false, _) => ("silent", BAD),
         (None, true, "leader") => ("leader", TEXT),
         (None, true, role) => (role, style::PLAIN),
     };
+
     let version = member.version.as_deref().unwrap_or("-");
     Line::default()
         .add(KEY, &format!("{:name$}", member.name))
@@ -229,6 +240,7 @@ impl Columns {
 fn jobs(sight: &Sight, Columns { user, function }: Columns) -> Vec<Line> {
     let mut jobs: Vec<&JobSummary> = sight.active.iter().collect();
     jobs.sort_by_key(|job| (job.opened, job.jid));
+
     let line = |job: &&JobSummary| {
         let age = sight.as_of.unix_micros().saturating_sub(job.opened.unix_micros()) / 1_000_000;
         let returned = format!("{}/{}", job.returned, job.targeted);
@@ -273,11 +285,13 @@ mod tests {
                 "round_trip": {"p50_us": 300, "p99_us": 1_250, "count": 9}, "version": "0.1.0",
             })
         };
+
         let status = json!({
             "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": true, "failure_tolerance": 1, "leader": "m1",
             "term": 2, "members": [member("m1", "leader", true), member("m2", "follower", true), member("m3", "follower", false)],
             "minions_accepted": 20, "minions_connected": 19, "masters_heard": 2, "masters_all": 3, "jobs_open": 2, "level": 1, "master_list": [1, 4],
         });
+
         let as_of = LogicalTime::from_unix_micros(1_795_392_390_000_000 + 60_000_000);
         let active = vec![job(50, "test.ping"), job(2, "cmd.run")];
         let rate = Rate { jobs: 25, seconds: 10.0 };

@@ -48,6 +48,7 @@ pub async fn run(arguments: TopArguments, session: &mut Session) -> Result<u8, C
                        table` and `saltern job active`";
         return Err(CliError::Usage(message.into()));
     }
+
     tokio::select! {
         end = watch(arguments, session) => end,
         // The terminal is given back as the watching is dropped.
@@ -58,10 +59,12 @@ pub async fn run(arguments: TopArguments, session: &mut Session) -> Result<u8, C
 /// Shows what there is until the operator quits.
 async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, CliError> {
     let clock = SystemClock::new();
+
     // The first look is before the screen is taken: what is wrong stands on the terminal
     // afterwards.
     let mut sight = look(session).await?;
     let mut seen_at = clock.monotonic();
+
     let mut trouble = None;
     let mut scrolled = 0_usize;
     let mut terminal = Terminal::take(session.screen.colors())?;
@@ -70,6 +73,7 @@ async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, Cli
         let (width, height) = terminal.size();
         let lines = frame::frame(&sight, trouble.as_deref(), age, (width, height), &mut scrolled);
         terminal.draw(&lines)?;
+
         let until = clock.monotonic() + arguments.every;
         loop {
             match terminal.key()? {
@@ -84,16 +88,19 @@ async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, Cli
                 }
                 None => break,
             }
+
             let lines =
                 frame::frame(&sight, trouble.as_deref(), age, terminal.size(), &mut scrolled);
             terminal.draw(&lines)?;
         }
+
         // A master that is silent must not hold the keyboard up for long: the last picture stays,
         // with its age.
         let looked = tokio::select! {
             looked = look(session) => Some(looked),
             () = pressed_leave(&mut terminal) => None,
         };
+
         match looked {
             None => return Ok(0),
             Some(Ok(new)) => (sight, seen_at, trouble) = (new, clock.monotonic(), None),
@@ -116,6 +123,7 @@ async fn look(session: &mut Session) -> Result<Sight, CliError> {
     let answer = session.client.get::<ClusterStatus>("/v1/cluster/status", "").await?;
     let as_of = answer.as_of;
     let master = answer.master.clone();
+
     let stale_ms = answer.stale_ms;
     let newest =
         session.client.get::<JobPage>("/v1/jobs", &format!("limit={JOBS_LOOKED}")).await?.value;

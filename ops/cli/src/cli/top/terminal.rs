@@ -38,6 +38,7 @@ impl Terminal {
         let before = tcgetattr(&stdin)?;
         let mut raw = before.clone();
         raw.make_raw();
+
         // A read gives what is there, and never waits.
         raw.special_codes[SpecialCodeIndex::VMIN] = 0;
         raw.special_codes[SpecialCodeIndex::VTIME] = 0;
@@ -69,6 +70,7 @@ impl Terminal {
             text.push_str(&if self.colors { line.clone() } else { style::plain(line) });
             text.push_str("\u{1b}[K");
         }
+
         text.push_str("\u{1b}[J");
         let mut out = io::stdout().lock();
         out.write_all(text.as_bytes())?;

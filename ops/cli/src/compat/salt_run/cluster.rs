@@ -29,6 +29,7 @@ fn members(status: &ClusterStatus, master: &str) -> Value {
             .map(|member| member.name.as_str())
             .collect()
     };
+
     let learners = named(&|member| !votes(member));
     let voters = named(&votes);
     json!({

@@ -24,6 +24,7 @@ pub async fn run(mut given: Given, form: Form, session: &mut Session) -> Result<
     let left = given.number("count")?.filter(|count| *count > 0);
     let pretty = given.named("pretty").is_some_and(|text| matches!(text.as_str(), "true" | "True"));
     drop(given.named("quiet"));
+
     // Salt's tagmatch is a glob that defaults to everything.
     let tag = Glob::new(given.take("tagmatch").as_deref().unwrap_or("*"));
     given.end()?;
@@ -58,7 +59,9 @@ impl Listening {
                 }
                 Err(error) => return Err(error.into()),
             };
+
             failed = 0;
+
             // Until the stream breaks: the next master goes on behind the last id.
             while let Ok(told) = events.next().await {
                 last = told.id.or(last);
@@ -69,10 +72,12 @@ impl Listening {
                     ))?;
                     continue;
                 };
+
                 if self.show(&event, session)? {
                     return Ok(0);
                 }
             }
+
             session.screen.warn(&format!(
                 "{}: the stream broke off; asking the next master",
                 session.client.server()
@@ -87,6 +92,7 @@ impl Listening {
         if !self.tag.matches(&event.tag) {
             return Ok(false);
         }
+
         session.screen.data(&line(event, self.pretty, self.form))?;
         self.left = self.left.map(|left| left - 1);
         if self.left == Some(0) {

@@ -22,6 +22,7 @@ pub(super) async fn run(
         // Every backend is updated, so the one that a script names is too.
         given.take("backend");
     }
+
     given.end()?;
     let value = match verb {
         "update" => {
@@ -44,6 +45,7 @@ pub(super) async fn run(
         // A revision has no links.
         _ => Map::new().into(),
     };
+
     Ok((value, 0))
 }
 

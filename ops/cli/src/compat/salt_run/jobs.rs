@@ -46,6 +46,7 @@ pub async fn run(
         _ => {
             let jid = jid(&given.need("jid")?)?;
             given.end()?;
+
             let view = lookup::job(jid, session).await?;
             Ok(match verb {
                 "lookup_jid" => (
@@ -95,6 +96,7 @@ async fn list(mut given: Given, session: &mut Session) -> Result<Value, CliError
             "the newest {JOBS_MAX} jobs; older ones: saltern job list --before JID"
         ))?;
     }
+
     let entry = |job: &JobSummary| (job.jid.to_string(), Value::Object(headings(job)));
     Ok(jobs.iter().rev().map(entry).collect::<Map>().into())
 }
@@ -105,6 +107,7 @@ fn headings(job: &JobSummary) -> Map {
     if !job.keywords.is_empty() {
         words.push(Value::Object(job.keywords.clone()));
     }
+
     let headings = json!({
         "Function": job.function,
         "Arguments": words,
@@ -126,11 +129,13 @@ async fn active(session: &mut Session) -> Result<Value, CliError> {
             .screen
             .note(&format!("the newest {ACTIVE_MAX} of {} active jobs", page.jobs.len()))?;
     }
+
     let mut out = Map::new();
     for job in page.jobs.iter().take(ACTIVE_MAX).rev() {
         let view = lookup::job(job.jid, session).await?;
         let mut headings = headings(job);
         let running = view.missing.iter().filter(|missing| missing.state == Progress::Accepted);
+
         // Salt names the process beside the minion; which one that is only the minion knows.
         let running: Vec<Value> =
             running.map(|missing| json!({ (missing.minion.as_str()): null })).collect();
@@ -141,6 +146,7 @@ async fn active(session: &mut Session) -> Result<Value, CliError> {
         headings.insert("Running".into(), running.into());
         out.insert(job.jid.to_string(), headings.into());
     }
+
     Ok(out.into())
 }
 

@@ -25,12 +25,15 @@ pub async fn run(
             "manage.{verb} takes tgt as a glob, not as {kind}: use saltern minion list"
         )));
     }
+
     // Presence needs no patience.
     for name in ["timeout", "gather_job_timeout"] {
         given.number(name)?;
     }
+
     given.end()?;
     let answer = session.client.get("/v1/minions", "").await?;
+
     let list: MinionList = session.fresh(answer)?;
     let minions: Vec<&MinionView> =
         list.minions.iter().filter(|minion| glob.matches(minion.id.as_str())).collect();
@@ -42,6 +45,7 @@ pub async fn run(
             unknown.join(", ")
         ))?;
     }
+
     let up = names(&minions, |presence| presence == Presence::Connected);
     let down = names(&minions, |presence| presence != Presence::Connected);
     let value = match verb {
@@ -50,6 +54,7 @@ pub async fn run(
         "up" | "present" | "alived" | "joined" | "list_state" => json!(up),
         _ => json!(down),
     };
+
     Ok((value, 0))
 }
 
@@ -66,6 +71,7 @@ fn versions(minions: &[&MinionView]) -> Value {
     let own = env!("CARGO_PKG_VERSION");
     let mut out = Map::new();
     out.insert("Master".into(), own.into());
+
     for minion in minions {
         let heading = match (&minion.version, minion.presence) {
             (Some(version), Presence::Connected) if version == own => "Up to date",
@@ -81,6 +87,7 @@ fn versions(minions: &[&MinionView]) -> Value {
             group.insert(minion.id.to_string(), entry);
         }
     }
+
     out.into()
 }
 
@@ -98,6 +105,7 @@ pub async fn mine(mut given: Given, session: &mut Session) -> Result<(Value, u8)
     };
     let parameters = query(&[("kind", kind), ("target", &target), ("function", &function)]);
     let answer = session.client.get("/v1/mine", &parameters).await?;
+
     let entries: Vec<MineEntry> = session.fresh(answer)?;
     let code = lookup::report_unmatched(&lookup::unmatched(&named, session).await?, session)?;
     let code = if entries.is_empty() { EXIT_NO_MATCH } else { code };

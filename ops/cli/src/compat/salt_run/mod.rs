@@ -136,6 +136,7 @@ impl Given {
                 self.runner, self.runner
             ))
         };
+
         let missing = missing();
         self.take(name).ok_or(missing)
     }
@@ -159,6 +160,7 @@ impl Given {
         if left.is_empty() {
             return Ok(());
         }
+
         Err(CliError::Usage(format!(
             "{} does not take {}; salt-run --help lists what it takes",
             self.runner,
@@ -176,6 +178,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         let message = format!("'{runner}' is not available; salt-run --help lists what is");
         return Err(CliError::Usage(message));
     }
+
     let given = Given {
         runner: runner.clone(),
         positional: read.arguments.into(),
@@ -184,6 +187,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     if runner == "state.event" {
         return event::run(given, arguments.common.form(), session).await;
     }
+
     let (value, code) = match runner.split_once('.') {
         Some(("cluster", verb)) => cluster::run(verb, given, session).await?,
         Some(("fileserver" | "git_pillar", verb)) => fileserver::run(verb, given, session).await?,
@@ -193,6 +197,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         Some((_, verb)) => jobs::run(verb, given, session).await?,
         None => (Value::Null, 0),
     };
+
     // Salt prints nothing at all for an empty result, in its nested form.
     let form = arguments.common.form();
     let empty =
@@ -200,5 +205,6 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     if !(empty && form.outputter == super::form::Outputter::Nested) {
         session.screen.data(&form.value(&value))?;
     }
+
     Ok(code)
 }

@@ -39,12 +39,14 @@ fn a_tree_with_python_makes_the_same_files_as_under_salt() {
         0,
         &["OPEN http r7 switch-r7 Ab"],
     );
+
     let gist = |states: &[Value]| -> Vec<Value> {
         states
             .iter()
             .map(|state| json!([state["__id__"], state["result"], state["changes"] != json!({})]))
             .collect()
     };
+
     assert_eq!(gist(&ours), gist(&theirs));
     let by_salt: Value = ours
         .iter()
@@ -56,6 +58,7 @@ fn a_tree_with_python_makes_the_same_files_as_under_salt() {
         json!(["TMP/out/till", "TMP/out/rung", "deaf", "TMP/out/prices", "call", "conf::goal"])
     );
     assert!(ours.iter().any(|state| state["__source__"] == "python.sls:3"), "{ours:#?}");
+
     let again = site.states("salt-call state.apply", 0);
     assert!(again.iter().all(|state| state["changes"] == json!({})), "{again:#?}");
     site.says("salt-call shop.fail", 1, &["ValueError: sold out (_modules/shop.py:8)"]);
@@ -79,6 +82,7 @@ fn pydsl_makes_the_same_files_as_under_salt() {
     );
     let theirs = site.states(&format!("$(dirname {python})/salt-call -c stock state.apply"), 0);
     site.says("mv out by-salt", 0, &[]);
+
     // A function that was called all the same would miss its directory.
     let looked = site.states("salt-call state.apply test=True", 0);
     let ours = site.states("salt-call state.apply", 0);
@@ -98,6 +102,7 @@ fn pydsl_makes_the_same_files_as_under_salt() {
 fn a_module_that_misbehaves_ends_its_own_state_and_nothing_else() {
     let settings = bridged() + "salt_bridge_memory_mib: 256\nsalt_bridge_timeout_seconds: 20";
     let site = Site::new(&settings, include_str!("../../trees/unruly.txt"));
+
     let deeds = [
         ("prints", "printed"),
         ("raises", "ValueError: on purpose"),
@@ -112,6 +117,7 @@ fn a_module_that_misbehaves_ends_its_own_state_and_nothing_else() {
         ("mumbles", "Malformed state return"),
         ("absent", "'unruly.absent' was not found"),
     ];
+
     let states = site.states(
         &format!(
             "salt-call state.apply unruly pillar='{}'",
@@ -119,6 +125,7 @@ fn a_module_that_misbehaves_ends_its_own_state_and_nothing_else() {
         ),
         1,
     );
+
     for (number, (deed, said)) in deeds.into_iter().enumerate() {
         let own = &states[2 * number];
         let next = &states[2 * number + 1];
@@ -131,6 +138,7 @@ fn a_module_that_misbehaves_ends_its_own_state_and_nothing_else() {
             "{next:#}"
         );
     }
+
     assert_eq!(
         states[24]["comment"], "called",
         "its function outlives the Python that rendered it"
@@ -139,6 +147,7 @@ fn a_module_that_misbehaves_ends_its_own_state_and_nothing_else() {
         json!(states).to_string().len() < 1 << 20,
         "the return of the run has room for all states"
     );
+
     let nothing_is_left = "gone() { ! grep -qs . /proc/$1/cmdline; }
         for pid in $(cat pids); do soon gone $pid; done; rmdir tmp; mkdir tmp; rm pids";
     site.says(nothing_is_left, 0, &[]);
@@ -205,6 +214,7 @@ old";
     ];
     site.says("saltern assess salt --against-salt", 1, &parts);
     site.says("salt-call state.shadow same --out=json", 0, &["\"same\": 3"]);
+
     let parts = [
         "other.sls:2 file.managed 'TMP/c': both would change it, with another diff",
         "'TMP/d': both would change it, with another diff of TMP/d/other and diff of \
@@ -212,6 +222,7 @@ old";
         "'ours': Salt does not have it",
         "'theirs': Salt would leave it, Saltern does not have it",
     ];
+
     site.says("salt-call state.shadow", 1, &parts);
     site.says("grep old a; test ! -e b", 0, &[]);
 }
@@ -226,6 +237,7 @@ async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
         std::fs::read_to_string(site.path().join("master.yaml"))?,
         python()
     );
+
     let dir = tempfile::tempdir()?;
     let plan = Plan {
         masters: 1,
@@ -235,6 +247,7 @@ async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
         minion_extra: bridged(),
         ..Plan::default()
     };
+
     let mut cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
     let prelude = format!(
         "export SALTERN_SERVER=unix://{}; run() {{ saltern run -t 300 minion-1 \"$@\"; }}",
@@ -243,6 +256,7 @@ async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
     let says =
         |line: &str, code, parts: &[&str]| site.says(&format!("{prelude}; {line}"), code, parts);
     says("saltern files push salt; saltern files push pillar --pillar", 0, &[]);
+
     // In its first run already, the pillar goes by a grain of the tree.
     says(
         "run state.apply; head -qn1 out/{sign,till,extra}",
@@ -268,6 +282,7 @@ async fn python_runs_on_masters_and_comes_from_them() -> anyhow::Result<()> {
         of("2:").contains("'TMP/out/native': both would change it, with another diff"),
         "{shown}"
     );
+
     says("grep -x native out/native", 0, &[]);
     Ok(())
 }
@@ -286,6 +301,7 @@ fn a_plan_holds_bridged_states(says: &impl Fn(&str, i32, &[&str]) -> String) {
         "TMP/out/moves (planned.sls:5)\n  on minion-1\n    Refused: the host has changed",
     ];
     says("$(grep -o 'saltern apply .*' plan) -t 300", 1, &refusals);
+
     // A module sees the results of the real run, not those of the look before it.
     says("test ! -e out/asks; cat out/{steady,counted,moves}", 0, &["salt\n[True, True]\nedited"]);
     says("rm out/counted; echo pepper > salt/shelf; saltern files push salt", 0, &[]);
@@ -301,6 +317,7 @@ fn become_shadows(site: &Site, cluster: &mut Cluster) -> anyhow::Result<()> {
         0,
         &[],
     );
+
     site.says(r"sed -i -E 's,/(stock|pillar)\b,&-2,' stock-2/minion", 0, &[]);
     for (number, stock) in ["stock", "stock-2"].into_iter().enumerate() {
         let minion = &mut cluster.fleet.minions[number];
@@ -313,5 +330,6 @@ fn become_shadows(site: &Site, cluster: &mut Cluster) -> anyhow::Result<()> {
         minion.process.take().expect("it runs").kill();
         cluster.fleet.start_minion(number)?;
     }
+
     Ok(())
 }

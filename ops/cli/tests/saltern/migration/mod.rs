@@ -15,6 +15,7 @@ fn without_the_bridge_all_that_needs_it_is_named_before_anything_runs() {
         "conf.sls:1",
     ];
     site.says("salt-call state.apply", 1, &renderers);
+
     let parts = [
         "shop/map.jinja:1: the execution function 'shop.sign'",
         "shop/sign:2: the filter 'sorted_ignorecase'",
@@ -24,6 +25,7 @@ fn without_the_bridge_all_that_needs_it_is_named_before_anything_runs() {
         "shop/init.sls:16: the execution function 'shop.sign'",
         "_grains/rack.py:1: a module of grains",
     ];
+
     site.says("salt-call state.apply shop", 1, &parts);
     site.says("salt-call shop.is_open", 1, &["'shop.is_open' is not available"]);
     site.says("salt-call saltutil.sync_all", 1, &["_modules/shop.py:1: Python is not built in"]);
@@ -33,6 +35,7 @@ fn without_the_bridge_all_that_needs_it_is_named_before_anything_runs() {
         &["there is no environment 'dve'"],
     );
     site.says("rm -r salt/_grains; echo 'salt_bridge: true' >> minion.yaml", 0, &[]);
+
     for (python, cause) in [("/absent", "No such file"), ("/bin/false", "ended without an answer")]
     {
         site.says(
@@ -41,6 +44,7 @@ fn without_the_bridge_all_that_needs_it_is_named_before_anything_runs() {
             &[cause, "set salt_python"],
         );
     }
+
     site.says(
         "SALTERN_MINION_SALT_BRIDGE_MEMORY_MIB=1 salt-call test.ping",
         78,
@@ -96,6 +100,7 @@ plain
 -- salt/_modules/test.py
 def ping(): pass";
     let site = Site::new("", files);
+
     let parts = [
         "joined:1: the execution function 'shop.sign'",
         "own:1: the execution function 'test.ping'",
@@ -104,6 +109,7 @@ def ping(): pass";
         "a.sls:6: a source in s3://",
         "a.sls:7: a source in swift://",
     ];
+
     site.says("salt-call state.apply a", 1, &parts);
     site.says("test ! -e first", 0, &[]);
 }
@@ -120,12 +126,14 @@ fn an_assessment_names_every_place_and_ends_with_a_verdict() {
         "shop/init.sls:12: the template engine 'py'",
         "python.sls:1: only Salt renders it: --against-salt judges its states",
     ];
+
     site.says("saltern assess salt --pillar-root pillar", 1, &parts);
     site.says(
         "rm salt/*.sls; saltern assess salt --pillar-root pillar",
         0,
         &["Switch, with salt_bridge: true"],
     );
+
     site.write(
         "
 -- plain/top.sls
@@ -144,6 +152,7 @@ a: event.send
 b: {module.run: [publish.publish: []]}
 -- daemons/_runners/x.py",
     );
+
     site.says("saltern assess plain", 0, &["a.sls:1: parallel", "Switch: everything is built in."]);
     site.says(
         "saltern assess plain --grains grains.yaml",
@@ -197,12 +206,14 @@ db-2: {}";
     let site = Site::new("", files);
     let parts = ["pip.list: it is not run here", "git.ls_remote: it is not run here"];
     site.says("chmod +x hostile/pip; saltern assess hostile || test ! -e ran", 0, &parts);
+
     let parts = [
         "top.sls:1: no highstate was compiled",
         "Refused\n  a.sls:2: state 'a': the state function 'event.send'",
         "pillar:a.sls:1: masters run file.file_exists only with `pillar_host_access: true`",
         "pillar:a.sls:2: the execution function 'user.list_users'",
     ];
+
     site.says("saltern assess salt --pillar-root pillar", 1, &parts);
     site.says(
         "saltern assess salt --grains grains.yaml",
@@ -327,6 +338,7 @@ fn a_shadow_only_looks() {
     ] {
         site.says(&format!("salt-call {call}"), 1, &["this minion only looks"]);
     }
+
     site.says(
         "salt-call state.apply a test=True; salt-call test.ping; test ! -e a",
         0,

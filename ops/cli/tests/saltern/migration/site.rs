@@ -25,6 +25,7 @@ impl Site {
             "\n-- stock/minion\n{ROOTS}\nroot_dir: TMP/stock\nenable_fqdns_grains: false"
         ));
         site.write(files);
+
         site.says(
             "mkdir -p tmp bin && ln -s $(which saltern) bin/salt-call && \
              echo \"user: $(id -un)\" >> stock/minion",

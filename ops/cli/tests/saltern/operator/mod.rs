@@ -101,6 +101,7 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
         "",
         "\n-- a.sls\na: lvm.vg_present\n-- b.sls\n-- b.test.yaml\nrender: {}",
     );
+
     let states = site.path().display().to_string();
     let reads: Vec<(&str, Vec<&str>)> = vec![
         ("run", vec!["run", "*", "test.ping"]),
@@ -146,6 +147,7 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
         ("doctor", vec!["doctor", "--no-local"]),
         ("debug-bundle", vec!["debug", "bundle", &bundle, "--data-dir", &data]),
     ];
+
     // An empty mine is an answer as well, with its own exit code.
     let code = |name: &str| match name {
         "plan" => 1,
@@ -154,6 +156,7 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
         "drill-plan" => 2,
         _ => 0,
     };
+
     for (name, words) in &reads {
         let schema = dir.join(format!("{name}.json"));
         let document =
@@ -162,6 +165,7 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
         if *name == "debug-bundle" {
             continue;
         }
+
         let line = dir.join(format!("{name}.line.json"));
         let line = if line.exists() { line } else { schema };
         let output = run(world, code(name), &[words.as_slice(), &["-o", "ndjson"]].concat())?;
@@ -170,15 +174,18 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
             &line,
             &lines.lines().map(serde_json::from_str).collect::<Result<Vec<_>, _>>()?,
         )?;
+
         // The other two forms of the same answer.
         run(world, code(name), &[words.as_slice(), &["-o", "yaml"]].concat())?;
         run(world, code(name), &[words.as_slice(), &["-o", "table"]].concat())?;
     }
+
     for schema in std::fs::read_dir(&dir)?.collect::<Result<Vec<_>, _>>()? {
         let name = schema.file_name().to_string_lossy().into_owned();
         let is_read = reads.iter().any(|(read, _)| name.split('.').next() == Some(read));
         anyhow::ensure!(is_read, "no answer was held against {name}");
     }
+
     let stamped = json(&run(world, 0, &["key", "list", "-o", "json", "--as-of"])?)?;
     assert!(stamped["revision"].is_u64() && stamped["value"].is_array(), "{stamped:#}");
     Ok(jid)
@@ -196,6 +203,7 @@ fn a_drill_was_run(world: &World, schemas: &Path) -> anyhow::Result<String> {
     let status = json(&run(world, 0, &["cluster", "status", "-o", "json"])?)?;
     let cluster = status["cluster"].as_str().context("a cluster")?;
     run(world, 0, &["config", "set", "drills_allowed", "true"])?;
+
     let schema = schemas.join("drill-run.json");
     for place in 0..2 {
         let words = [
@@ -209,6 +217,7 @@ fn a_drill_was_run(world: &World, schemas: &Path) -> anyhow::Result<String> {
             "--sacrifice",
             "minion-2",
         ];
+
         let report =
             json(&run(world, 0, &[&words[..], &["--reports", &reports, "-o", "json"]].concat())?)?;
         schema::fit(&schema, std::slice::from_ref(&report))?;
@@ -218,6 +227,7 @@ fn a_drill_was_run(world: &World, schemas: &Path) -> anyhow::Result<String> {
             "{report:#}"
         );
     }
+
     run(world, 0, &["config", "set", "drills_allowed", "false"])?;
     Ok(reports)
 }
@@ -255,15 +265,18 @@ fn salts_programs_work_by_their_names(world: &World) -> anyhow::Result<()> {
         }
         Ok(String::from_utf8(output.stdout)?)
     };
+
     let keys =
         "Accepted Keys:\nminion-1\nminion-2\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
     assert_eq!(out(&["salt-key", "-L"], 0)?, keys);
+
     let both = "{\n    \"minion-1\": true,\n    \"minion-2\": true\n}\n";
     assert_eq!(out(&["salt", "*", "test.ping", "-t", "60", "--static", "--out=json"], 0)?, both);
     assert_eq!(
         out(&["salt", "-L", "minion-1", "test.ping", "-t", "60"], 0)?,
         "minion-1:\n    True\n"
     );
+
     let failed = salt(world, &["salt", "minion-1", "cmd.run", "exit 3", "-t", "60"])?;
     assert!(
         failed.status.code() == Some(1) && said(&failed).contains("non-zero exit code"),
@@ -271,6 +284,7 @@ fn salts_programs_work_by_their_names(world: &World) -> anyhow::Result<()> {
         said(&failed)
     );
     out(&["salt", "absent", "test.ping"], 2)?;
+
     let batch = out(&["salt", "-b", "1", "*", "test.ping", "-t", "60"], 0)?;
     for minion in ["minion-1", "minion-2"] {
         let turn =
@@ -279,6 +293,7 @@ fn salts_programs_work_by_their_names(world: &World) -> anyhow::Result<()> {
             batch.find(&format!("\n{minion}:\n    True\n")).with_context(|| batch.clone())?;
         assert!(turn < back, "{batch}");
     }
+
     let sent = out(&["salt", "--async", "*", "test.ping"], 0)?;
     let jid = sent.trim().rsplit(' ').next().context("a jid")?.to_owned();
     let returned = || out(&["salt-run", "jobs.lookup_jid", &jid, "--out=json"], 0);
@@ -288,6 +303,7 @@ fn salts_programs_work_by_their_names(world: &World) -> anyhow::Result<()> {
         anyhow::ensure!(looks < LOOKS_MAX, "{jid} was not returned");
         std::thread::sleep(PAUSE);
     }
+
     assert_eq!(
         out(&["salt-run", "manage.status"], 0)?,
         "down:\nup:\n    - minion-1\n    - minion-2\n"
@@ -301,6 +317,7 @@ fn salts_programs_work_by_their_names(world: &World) -> anyhow::Result<()> {
         out(&["salt-call", "--local", "test.ping", "--out=json"], 0)?,
         "{\n    \"local\": true\n}\n"
     );
+
     let denied = salt(world, &["salt-call", "no.such_fn"])?;
     assert_eq!(denied.status.code(), Some(1), "{}", said(&denied));
     assert_eq!(String::from_utf8(denied.stdout)?, "local:\n    'no.such_fn' is not available.\n");
@@ -324,11 +341,13 @@ fn a_bundle_holds_no_secret(world: &World) -> anyhow::Result<()> {
     ] {
         assert!(text.contains(part), "the bundle has no {part}");
     }
+
     assert!(!text.contains(".missing"), "something could not be asked");
     assert!(
         !text.contains("name=value") && !text.contains("\"value\""),
         "arguments of jobs are in the bundle"
     );
+
     let mut looked = 0;
     for name in ["state.secret", "api.token", "identity.key"] {
         let Ok(secret) = std::fs::read(master.data().join(name)) else { continue };
@@ -339,6 +358,7 @@ fn a_bundle_holds_no_secret(world: &World) -> anyhow::Result<()> {
             assert!(form.len() < 16 || !text.contains(&form), "{name} is in the bundle");
         }
     }
+
     assert!(looked >= 2, "the secrets of a master are somewhere else: {:?}", master.data());
     Ok(())
 }
@@ -360,9 +380,11 @@ fn a_history_goes_on_while_a_minion_is_away(world: &mut World) -> anyhow::Result
         away.contains("\"state\": \"waiting\"") && away.contains("journalctl -u saltern-minion"),
         "{away}"
     );
+
     world.cluster.fleet.start_minion(1)?;
     let back = wait_for_history(world, &jid, &minion, |history| history.contains("\"committed\""))?;
     assert!(back.contains("accepted it, and it ended after"), "{back}");
+
     let absent = world.saltern(&["job", "why", &jid, "minion-1"])?;
     assert_eq!(absent.status.code(), Some(2), "{}", said(&absent));
     assert!(said(&absent).contains("was not among the targets"), "{}", said(&absent));
@@ -383,6 +405,7 @@ fn wait_for_history(
         }
         std::thread::sleep(PAUSE);
     }
+
     bail!(
         "the history of {jid} on {minion} does not go on: {}",
         said(&run(world, 0, &["job", "why", jid, minion])?)
@@ -393,6 +416,7 @@ fn wait_for_history(
 fn the_doctor_finds_what_was_done(world: &mut World, jid: &str) -> anyhow::Result<()> {
     run(world, 0, &["job", "show", jid])?;
     world.cluster.fleet.masters[2].process.take().context("it runs")?.kill();
+
     for _ in 0..LOOKS_MAX {
         let output = world.saltern(&["doctor", "--no-local", "-o", "json"])?;
         let found: Vec<Value> =
@@ -406,13 +430,16 @@ fn the_doctor_finds_what_was_done(world: &mut World, jid: &str) -> anyhow::Resul
                     && finding["remedy"].is_string()
             })
         };
+
         if output.status.code() == Some(1)
             && is("members", "does not answer")
             && is("ports", "not reached")
         {
             return Ok(());
         }
+
         std::thread::sleep(PAUSE);
     }
+
     bail!("the doctor does not see it: {}", said(&world.saltern(&["doctor", "--no-local"])?))
 }

@@ -69,6 +69,7 @@ fn apart() -> Command {
     if !rustix::process::geteuid().is_root() {
         command.arg("--map-root-user");
     }
+
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-c"]);
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default()));
     command.env_remove("SALTERN_SERVER").env("NO_COLOR", "1");
@@ -83,6 +84,7 @@ fn run(stages: &[String], home: &Path) -> anyhow::Result<Output> {
     for program in [&built.cli, &built.master, &built.minion] {
         std::os::unix::fs::symlink(program, dir.join(program.file_name().context("a name")?))?;
     }
+
     let mut script = format!(
         "exec 2>&1\n\
          ip link set lo up || exit\n\
@@ -90,6 +92,7 @@ fn run(stages: &[String], home: &Path) -> anyhow::Result<Output> {
          export TMPDIR={}\n",
         home.display()
     );
+
     for stage in stages {
         script += &format!("echo '{STAGE}'\n");
         script.extend(
@@ -98,12 +101,14 @@ fn run(stages: &[String], home: &Path) -> anyhow::Result<Output> {
                 .filter(|line| !line.starts_with("cargo build"))
                 .map(|line| format!("{line}\n")),
         );
+
         if stage.starts_with("cat > \"$LAB/minion.yaml\"") {
             // The README asks for this between its stages.
             script +=
                 "saltern key show web-1\nsaltern-minion fingerprint -c \"$LAB/minion.yaml\"\n";
         }
     }
+
     Ok(apart().arg(script).env("CARGO_TARGET_DIR", home).output()?)
 }
 
@@ -116,6 +121,7 @@ fn the_readme_works_as_it_is_written() -> anyhow::Result<()> {
         "this user may not make a network of its own ({tried:?}): \
          `ops/test` leaves this test out there"
     );
+
     let stages = stages()?;
     let home = tempfile::Builder::new().prefix("saltern-readme-").tempdir()?;
     let output = run(&stages, home.path())?;
@@ -126,6 +132,7 @@ fn the_readme_works_as_it_is_written() -> anyhow::Result<()> {
         "{} stages: {text}",
         stages.len()
     );
+
     for ((stage, printed), (begins, says)) in stages.iter().zip(&printed).zip(SAYS) {
         ensure!(stage.starts_with(begins), "this stage begins with {begins:?} no more: {stage}");
         for part in says {
@@ -133,6 +140,7 @@ fn the_readme_works_as_it_is_written() -> anyhow::Result<()> {
         }
         ensure!(says.is_empty() || !printed.contains("command not found"), "{text}");
     }
+
     let shown = printed[3].split_whitespace().filter(|word| word.len() == 64).collect::<Vec<_>>();
     ensure!(
         shown.len() == 2 && shown[0] == shown[1],
@@ -140,6 +148,7 @@ fn the_readme_works_as_it_is_written() -> anyhow::Result<()> {
         printed[3]
     );
     ensure!(output.status.success(), "{:?}: {text}", output.status);
+
     let left: Vec<_> =
         std::fs::read_dir(home.path())?.flatten().map(|entry| entry.file_name()).collect();
     let is_lab = |name: &std::ffi::OsString| name.to_string_lossy().starts_with("tmp.");

@@ -268,6 +268,7 @@ pub fn what_is_wrong_is_refused_with_what_it_is_and_what_to_do(
     for case in cases(jid) {
         refused(world, case)?;
     }
+
     let pattern = format!("GET /v1/audit?action={}", "a".repeat(300));
     refused(
         world,
@@ -316,6 +317,7 @@ fn one_port_serves_one_master(world: &World) -> anyhow::Result<()> {
             .arg(format!("--api-port={api_port}"))
             .output()
     };
+
     let free = std::net::TcpListener::bind((fleet.masters[0].address, 0))?.local_addr()?.port();
     for (api_port, part) in [
         (fleet.ports().api, "; choose another api_port or interface"),
@@ -328,6 +330,7 @@ fn one_port_serves_one_master(world: &World) -> anyhow::Result<()> {
         init.arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data(api_port));
         let bootstrapped = init.arg(format!("--api-port={api_port}")).output()?;
         ensure!(bootstrapped.status.success(), "{}", super::said(&bootstrapped));
+
         // Threads that outlived the engine's globals ended one in ten by a signal.
         for _ in 0..15 {
             let ended = run(api_port)?;
@@ -340,6 +343,7 @@ fn one_port_serves_one_master(world: &World) -> anyhow::Result<()> {
             );
         }
     }
+
     Ok(())
 }
 
@@ -349,6 +353,7 @@ fn one_request_id_names_one_write(world: &World) -> anyhow::Result<()> {
     let id = ["saltern-request: 000102030405060708090a0b0c0d0e0f"];
     let (status, made) = ask(world, "POST /v1/tokens", &id, &token("once", 60_000, ""))?;
     ensure!(status == 200, "{made}");
+
     let lost =
         (409, "conflict", "this request made the token \"once\" before, and its secret is lost");
     refused(world, ("POST /v1/tokens", &id, token("once", 60_000, ""), lost))?;

@@ -107,10 +107,12 @@ impl<'a> Shell<'a> {
         ] {
             command = command.replace(theirs, ours);
         }
+
         // There is no terminal to ask on.
         if command.contains("saltern.root") {
             command += &format!(" --passphrase-file {dir}/passphrase");
         }
+
         command
     }
 
@@ -144,6 +146,7 @@ fn is_fine(command: &str, code: Option<i32>) -> bool {
         "saltern key list --state",
         "saltern run -G",
     ];
+
     code == Some(0)
         || looks.iter().any(|look| command.starts_with(look)) && matches!(code, Some(1 | 2))
 }
@@ -152,8 +155,10 @@ fn is_fine(command: &str, code: Option<i32>) -> bool {
 /// may take its time.
 pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Result<()> {
     let shell = Shell::new(world, jid)?;
+
     // A drain takes half a minute otherwise, so that minions move gradually.
     shell.run("saltern config set drain_spread_ms 200", &[])?;
+
     let restored = |name: &str, value: String| (format!("SALTERN_{name}"), value);
     let host = [
         restored("MASTER_ID", "restored".into()),
@@ -161,6 +166,7 @@ pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Resul
         restored("MASTER_DATA_DIR", shell.dir.join("restored").display().to_string()),
         restored("MINION_DATA_DIR", shell.dir.join("minion").display().to_string()),
     ];
+
     let mut ran = 0;
     for page in pages()? {
         let text = std::fs::read_to_string(&page)?;
@@ -176,6 +182,7 @@ pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Resul
                 std::thread::sleep(PAUSE);
                 output = shell.run(&command, &host)?;
             }
+
             ensure!(
                 is_fine(&command, output.status.code()),
                 "{}: {command}: {}",
@@ -185,6 +192,7 @@ pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Resul
             ran += 1;
         }
     }
+
     ensure!(ran > 60, "only {ran} commands of the runbooks were run");
     Ok(())
 }
@@ -197,12 +205,14 @@ pub fn a_lost_master_is_replaced_by_the_runbook(world: &mut World) -> anyhow::Re
     let (_, procedure) = text
         .split_once("**Its machine is gone for ever.**")
         .context("the page tells it no more")?;
+
     // The new machine is the old one with an empty disk; its configuration comes as a host's would,
     // from where it is read.
     let new = &world.cluster.fleet.masters[2];
     std::fs::rename(new.data(), new.dir.join("lost"))?;
     let config = std::fs::read_to_string(new.config())?;
     let settings = config.lines().filter_map(|line| line.split_once(": "));
+
     let host: Vec<(String, String)> = settings
         .map(|(name, value)| (format!("SALTERN_MASTER_{}", name.to_uppercase()), value.to_owned()))
         .collect();
@@ -214,14 +224,18 @@ pub fn a_lost_master_is_replaced_by_the_runbook(world: &mut World) -> anyhow::Re
             ran.push("started");
             continue;
         }
+
         let shell = Shell::new(world, "")?;
         let command = shell.translated(line).replace("TOKEN", &token);
         let output = shell.run(&command, &host)?;
         ensure!(output.status.success(), "{command}: {}", said(&output));
+
         token = String::from_utf8(output.stdout)?.trim().to_owned();
         ran.push(line);
     }
+
     ensure!(ran.len() == 4 && ran[3] == "started", "{ran:?}");
+
     // "It is over when status shows quorum yes, failure tolerance 1 or more".
     let shell = Shell::new(world, "")?;
     let mut status = shell.run("saltern cluster status", &[])?;
@@ -232,5 +246,6 @@ pub fn a_lost_master_is_replaced_by_the_runbook(world: &mut World) -> anyhow::Re
         std::thread::sleep(PAUSE);
         status = shell.run("saltern cluster status", &[])?;
     }
+
     anyhow::bail!("the new master does not vote: {}", said(&status))
 }

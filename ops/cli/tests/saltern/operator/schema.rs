@@ -17,12 +17,14 @@ pub fn fit(schema: &Path, documents: &[Value]) -> anyhow::Result<()> {
         .arg(schema)
         .arg(file.path())
         .output()?;
+
     anyhow::ensure!(
         output.status.success(),
         "{}: {}",
         schema.display(),
         String::from_utf8_lossy(&output.stderr)
     );
+
     Ok(())
 }
 

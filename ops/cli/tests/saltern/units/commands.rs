@@ -21,6 +21,7 @@ fn is_ours(word: &str) -> bool {
 fn commands(line: &str) -> Vec<Vec<String>> {
     let mut found = vec![Vec::new()];
     let mut word = String::new();
+
     let mut begun = false;
     let mut quote = None;
     let mut chars = line.chars().peekable();
@@ -39,6 +40,7 @@ fn commands(line: &str) -> Vec<Vec<String>> {
                     }
                     inner.push(c);
                 }
+
                 let mut inside = commands(&inner);
                 let last = found.pop().unwrap_or_default();
                 found.append(&mut inside);
@@ -53,6 +55,7 @@ fn commands(line: &str) -> Vec<Vec<String>> {
                 if begun {
                     found.last_mut().expect("one").push(std::mem::take(&mut word));
                 }
+
                 begun = false;
                 match c {
                     '|' | ';' | '&' => found.push(Vec::new()),
@@ -73,9 +76,11 @@ fn commands(line: &str) -> Vec<Vec<String>> {
             }
         }
     }
+
     if begun {
         found.last_mut().expect("one").push(word);
     }
+
     // VARIABLE=value in front of a command is not its name.
     for words in &mut found {
         while words.first().is_some_and(|word| {
@@ -86,6 +91,7 @@ fn commands(line: &str) -> Vec<Vec<String>> {
             words.remove(0);
         }
     }
+
     found.into_iter().filter(|words| words.first().is_some_and(|word| is_ours(word))).collect()
 }
 
@@ -107,14 +113,17 @@ fn shell_lines(text: &str) -> Vec<(usize, String)> {
             heredoc = line != "END";
             continue;
         }
+
         heredoc = line.contains("<<END");
         let (part, more) = line.strip_suffix('\\').map_or((line, false), |part| (part, true));
         match lines.last_mut().filter(|_| goes_on) {
             Some((_, last)) => last.push_str(part),
             None => lines.push((number + 1, part.to_owned())),
         }
+
         goes_on = more;
     }
+
     lines
 }
 
@@ -128,6 +137,7 @@ fn refusal(words: &[String]) -> Option<String> {
         let parsed = salt_command.command().try_get_matches_from(words);
         return parsed.err().filter(|error| error.use_stderr()).map(|error| error.to_string());
     }
+
     let built = Binaries::find().expect("cargo build --workspace --bins");
     let program = if words[0] == "saltern-master" { built.master } else { built.minion };
     let output = std::process::Command::new(program)
@@ -172,6 +182,7 @@ fn every_command_in_the_documents_is_known() {
             }
         }
     }
+
     assert!(looked > 60, "only {looked} commands were found");
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
@@ -193,6 +204,7 @@ fn every_runbook_is_in_the_index_and_says_what_to_type() {
         if name == "README.md" {
             continue;
         }
+
         assert!(index.contains(&format!("({name})")), "{name} is not in the index");
         if name != "tutorial.md" {
             assert!(
@@ -217,11 +229,13 @@ fn every_example_in_the_help_is_known() {
         );
         command.get_subcommands().for_each(|inner| examples(inner, out));
     }
+
     let mut lines = Vec::new();
     examples(&Cli::command(), &mut lines);
     for salt_command in compat::SaltCommand::ALL {
         examples(&salt_command.command(), &mut lines);
     }
+
     let mut wrong = Vec::new();
     for line in &lines {
         for words in commands(line).iter().filter(|words| words[0] != "saltern-master") {
@@ -230,6 +244,7 @@ fn every_example_in_the_help_is_known() {
             }
         }
     }
+
     assert!(lines.len() > 40, "only {} examples were found", lines.len());
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
@@ -254,6 +269,7 @@ fn shell_is_read_as_a_shell_reads_it() {
     ] {
         assert_eq!(read(line), expect, "{line}");
     }
+
     assert!(
         refusal(&["saltern".into(), "keys".into()]).is_some()
             && refusal(&["salt".into()]).is_some()

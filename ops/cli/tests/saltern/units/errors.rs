@@ -116,6 +116,7 @@ fn halves(path: &Path) -> (String, String) {
     {
         return (String::new(), text);
     }
+
     let begins = |at: &usize| text[at + TEST.len()..].trim_start().starts_with("mod tests {");
     match text.match_indices(TEST).map(|(at, _)| at).find(begins) {
         Some(at) => (text[..at].to_owned(), text[at..].to_owned()),
@@ -131,6 +132,7 @@ fn literal(code: &str) -> Option<String> {
         Some(rest) => rest.split_once(',')?.1.trim_start().trim_start_matches('&'),
         None => code,
     };
+
     let code = code.strip_prefix("format!(").unwrap_or(code).trim_start();
     let mut chars = code.strip_prefix('"')?.chars();
     let mut text = String::new();
@@ -165,6 +167,7 @@ fn parts(message: &str) -> Vec<String> {
             _ => {}
         }
     }
+
     let between = |c: char| c.is_whitespace() || ",;:.".contains(c);
     parts
         .iter()
@@ -224,6 +227,7 @@ impl Said {
         let mut scripts = Vec::new();
         files(&root().join("store/tests/scripts"), &mut scripts);
         files(&root().join("jepsen/tests/real/files/sources"), &mut scripts);
+
         for script in scripts {
             let text = std::fs::read_to_string(script).expect("a script");
             texts.extend(
@@ -233,6 +237,7 @@ impl Said {
                     .map(str::to_owned),
             );
         }
+
         let all = texts.iter().map(String::as_str).collect::<Vec<_>>().join("\n\n");
         Self { code, texts, all }
     }
@@ -262,19 +267,23 @@ fn every_message_is_provoked_or_listed() {
         tests += &test;
         found.extend(messages(&code));
     }
+
     let mut others = Vec::new();
     TESTS.iter().for_each(|dir| sources(&root().join(dir), &mut others));
+
     // The checks of the repository run none of our programs, so their texts provoke nothing.
     others.retain(|file| !file.to_string_lossy().contains("jepsen/tests/tidy"));
     for file in others.iter().filter(|file| !file.ends_with("units/errors.rs")) {
         tests += &std::fs::read_to_string(file).expect("a source");
     }
+
     let said = Said::of(tests);
     let listed: Vec<(&str, &str)> = UNPROVOKED
         .lines()
         .filter(|line| !line.starts_with('#'))
         .filter_map(|line| line.split_once('\t'))
         .collect();
+
     // A part that several messages share does not show which of them a test has met.
     let is_own =
         |part: &String| found.keys().filter(|message| message.contains(part.as_str())).count() == 1;
@@ -282,6 +291,7 @@ fn every_message_is_provoked_or_listed() {
         let parts = parts(message);
         if parts.iter().any(is_own) { parts.into_iter().filter(is_own).collect() } else { parts }
     };
+
     let is_listed = |message: &str| listed.iter().any(|(part, _)| message.contains(part));
     let missing: Vec<&String> = found
         .iter()
@@ -295,6 +305,7 @@ fn every_message_is_provoked_or_listed() {
         missing.is_empty(),
         "no test provokes these, and unprovoked.txt does not say why: {missing:#?}"
     );
+
     for (part, reason) in listed {
         assert!(
             found.keys().any(|message| message.contains(part)),
@@ -309,9 +320,11 @@ fn messages_are_found_in_code() {
     let code =
         "#[error(\"a {0} is\n    wrong\")] CliError::Usage(format!(\"two \\\n      lines\"))";
     assert_eq!(literal(&code["#[error(".len()..]).as_deref(), Some("a {0} is\n    wrong"));
+
     let at = code.find("Usage(").expect("there") + "Usage(".len();
     assert_eq!(literal(&code[at..]).as_deref(), Some("two lines"));
     assert_eq!(parts("the {name} of {} things are wrong"), ["things are wrong"]);
+
     let code = "pub enum Wrong {\n    /// Why.\n    #[error(\"it is wrong\")]\n    Here { at: \
                 u8 },\n\
                 }\n\

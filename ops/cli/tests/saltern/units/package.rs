@@ -57,6 +57,7 @@ fn packages_are_clean_and_land_where_they_should() {
     let dir = tempfile::tempdir().expect("a directory");
     let packages = made(&dir.path().join("out"));
     assert_eq!(packages.len(), 3, "{packages:?}");
+
     lintian_finds_no_error(&packages);
     let scratch = dir.path().join("root");
     install(&scratch, &packages);
@@ -77,6 +78,7 @@ fn lintian_finds_no_error(packages: &[PathBuf]) {
         "--suppress-tags",
         SUPPRESSED,
     ];
+
     words.extend(files.iter().map(String::as_str));
     let output = run("lintian", &words);
     assert!(output.status.success(), "{}", said(&output));
@@ -87,12 +89,14 @@ fn lintian_finds_no_error(packages: &[PathBuf]) {
 fn dpkg(scratch: &Path, words: &[&str]) -> std::process::Output {
     let mut command = Command::new("dpkg");
     command.arg(format!("--root={}", scratch.display()));
+
     command.args([
         "--force-script-chrootless",
         "--force-depends",
         "--force-not-root",
         "--force-bad-path",
     ]);
+
     command
         .args(words)
         .env("PATH", path())
@@ -107,6 +111,7 @@ fn install(scratch: &Path, packages: &[PathBuf]) {
     {
         std::fs::create_dir_all(scratch.join(inner)).expect("made");
     }
+
     for (file, text) in [
         ("var/lib/dpkg/status", ""),
         ("etc/passwd", "root:x:0:0:root:/root:/bin/sh\n"),
@@ -114,11 +119,13 @@ fn install(scratch: &Path, packages: &[PathBuf]) {
     ] {
         std::fs::write(scratch.join(file), text).expect("written");
     }
+
     let files: Vec<String> = packages.iter().map(|package| package.display().to_string()).collect();
     let words: Vec<&str> =
         std::iter::once("--install").chain(files.iter().map(String::as_str)).collect();
     let output = dpkg(scratch, &words);
     assert!(output.status.success(), "{}", said(&output));
+
     let known = String::from_utf8_lossy(&dpkg(scratch, &["--get-selections"]).stdout).into_owned();
     assert!(
         ["saltern\t", "saltern-master\t", "saltern-minion\t"]
@@ -134,6 +141,7 @@ fn everything_lands(scratch: &Path) {
             .unwrap_or_else(|error| panic!("{place}: {error}"));
         assert_eq!(metadata.permissions().mode() & 0o7777, mode, "the mode of {place}");
     }
+
     for name in ["salt", "salt-key", "salt-run", "salt-call", "salt-cp"] {
         let link = scratch.join("usr/lib/saltern/bin").join(name);
         let target = std::fs::canonicalize(&link)
@@ -148,6 +156,7 @@ fn everything_lands(scratch: &Path) {
             "{name} would stand in the way of Salt's own package"
         );
     }
+
     // The master's data belongs to its own user, which the package made; the minion's to root.
     let number = user_of_masters(scratch);
     let owner = |place: &str| std::fs::metadata(scratch.join(place)).expect(place).uid();
@@ -172,6 +181,7 @@ fn a_master_that_root_founds_belongs_to_its_user(scratch: &Path) {
     let dir = scratch.join("var/lib/saltern/master");
     let config = scratch.join("etc/saltern/master.yaml");
     let number = user_of_masters(scratch);
+
     let library = library_for_others(scratch);
     let master = |user: u32, words: &[&str]| {
         let mut command = Command::new(scratch.join("usr/bin/saltern-master"));
@@ -188,11 +198,13 @@ fn a_master_that_root_founds_belongs_to_its_user(scratch: &Path) {
         }
         command.uid(user).gid(user).output().expect("it starts")
     };
+
     let secret = scratch.join("passphrase");
     std::fs::write(&secret, "correct horse battery").expect("written");
     let safe = [scratch.join("root.key"), secret].map(|path| path.display().to_string());
     let bootstrapped = master(0, &["init", "--root-key", &safe[0], "--passphrase-file", &safe[1]]);
     assert!(bootstrapped.status.success(), "{}", said(&bootstrapped));
+
     for entry in std::fs::read_dir(&dir).expect("a directory").flatten() {
         assert_eq!(
             entry.metadata().expect("metadata").uid(),
@@ -201,6 +213,7 @@ fn a_master_that_root_founds_belongs_to_its_user(scratch: &Path) {
             entry.path().display()
         );
     }
+
     // Others may pass through the directories above, as they may above an installation's.
     let home = scratch.parent().expect("a directory");
     std::fs::set_permissions(home, std::fs::Permissions::from_mode(0o755)).expect("its own");
@@ -240,11 +253,13 @@ fn programs_run(scratch: &Path) {
             "{program}: {text}"
         );
     }
+
     let salt = Command::new(scratch.join("usr/lib/saltern/bin/salt-run"))
         .arg("--help")
         .output()
         .expect("it starts");
     assert!(salt.status.success() && said(&salt).contains("jobs.lookup_jid"), "{}", said(&salt));
+
     let page = scratch.join("usr/share/man/man1/saltern.1.gz").display().to_string();
     let output = run("man", &["--warnings", "-l", &page]);
     assert!(
@@ -273,6 +288,7 @@ fn a_master_as_packages_have_it_carries_rocksdb_inside() {
         .map(str::trim)
         .find(|line| line.starts_with("export ROCKSDB_COMPILE"))
         .expect("a line");
+
     // Nothing is optimised: what is looked at is what it is linked with.
     let build = "cargo build --locked --config 'profile.dev.package.\"*\".opt-level=0' --package \
                  saltern-cluster --bin saltern-master";
@@ -281,6 +297,7 @@ fn a_master_as_packages_have_it_carries_rocksdb_inside() {
         format!("{export} CARGO_TARGET_DIR=\"{cache}\"\n{build} && echo \"$CARGO_TARGET_DIR\"");
     let output = run("bash", &["-euc", &commands]);
     assert!(output.status.success(), "{}", said(&output));
+
     let built =
         PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()).join("debug/saltern-master");
     let program = built.display().to_string();
@@ -289,6 +306,7 @@ fn a_master_as_packages_have_it_carries_rocksdb_inside() {
         needs.contains("libc.so") && !needs.contains("rocksdb") && !needs.contains("RUNPATH"),
         "{needs}"
     );
+
     let home = tempfile::tempdir().expect("a directory");
     let data = home.path().join("m1").display().to_string();
     let secret = home.path().join("passphrase");

@@ -27,6 +27,7 @@ fn units_name_programs_that_are_built_and_commands_that_they_have() {
         let words: Vec<&str> = start.first().expect("it starts something").split(' ').collect();
         let file = program.file_name().expect("a name").to_string_lossy();
         assert_eq!(words[0], format!("/usr/bin/{file}"), "{name}");
+
         let help = [&words[1..], &["--help"]].concat();
         let output = std::process::Command::new(program).args(&help).output().expect("it starts");
         assert!(output.status.success(), "{name}: {start:?}: {}", said(&output));
@@ -42,6 +43,7 @@ fn the_master_is_shut_in_and_jobs_outlive_the_minion() {
         assert_eq!(values(text, "WatchdogSec").len(), 1);
         assert_eq!(values(text, "Restart"), ["on-failure"]);
     }
+
     assert_eq!(
         values(&minion, "KillMode"),
         ["process"],
@@ -51,6 +53,7 @@ fn the_master_is_shut_in_and_jobs_outlive_the_minion() {
         values(&master, "RestartPreventExitStatus").concat().contains("65"),
         "data that cannot be trusted stays so"
     );
+
     let unit = root().join("ops/deploy/systemd/saltern-master.service");
     let output = run(
         "systemd-analyze",
@@ -83,12 +86,15 @@ fn systemd_takes_every_line() {
         std::fs::write(&path, text).expect("written");
         paths.push(path.display().to_string());
     }
+
     let output = run("systemd-analyze", &["verify", "--man=no", &paths[0], &paths[1]]);
     let text = said(&output);
+
     // What it says of this machine's own units is not ours.
     let ours: Vec<&str> = text.lines().filter(|line| line.contains("saltern")).collect();
     assert!(ours.is_empty(), "{ours:#?}");
     assert!(output.status.success(), "{text}");
+
     // A line that it does not know is complained about: the test above would see it.
     std::fs::write(&paths[0], format!("{}\nNoSuchSetting=yes\n", unit("saltern-master.service")))
         .expect("written");

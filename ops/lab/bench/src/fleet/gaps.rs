@@ -61,6 +61,7 @@ pub async fn measure(
 ) -> anyhow::Result<()> {
     let mut gaps = Vec::new();
     let mut lasts = Vec::new();
+
     let mut drains = Vec::new();
     let mut orphans = 0;
     let mut tried = 0.0_f64;
@@ -77,6 +78,7 @@ pub async fn measure(
         let before = figures.attempts;
         let job = submit(testbed, Some(number), RUNS).await?;
         until_running(testbed, job).await?;
+
         // Now, not before: one may have gone home meanwhile.
         let own = testbed.minions_of(name);
         orphans = own.len();
@@ -85,6 +87,7 @@ pub async fn measure(
         let moved = until_moved(testbed, name, &own).await?;
         let found = gaps_of(&moved, name, &own, struck_us, fault);
         ensure!(found.len() == own.len(), "{} of {} minions came back", found.len(), own.len());
+
         lasts.push(percentile(found.clone(), 100));
         gaps.extend(found);
         drains.extend(drained);
@@ -94,9 +97,11 @@ pub async fn measure(
         for jid in [job, later] {
             settled(testbed, jid, number).await?;
         }
+
         ensure!(after.doubled == 0, "{} jobs began twice on a minion", after.doubled);
         mend(testbed, fault, number).await?;
     }
+
     let name = fault.name();
     for (suffix, percent) in [("p50", 50), ("p99", 99), ("max", 100)] {
         arguments.put(
@@ -106,6 +111,7 @@ pub async fn measure(
             orphans,
         );
     }
+
     // Second sessions that are dialled anew afterwards are none of these. A minion that had one
     // needs no attempt at all.
     arguments.put(format!("gap_{name}_attempts_per_minion"), tried, "attempts", orphans);
@@ -115,6 +121,7 @@ pub async fn measure(
     if !drains.is_empty() {
         arguments.put("drain_s", percentile(drains, 50), "s", orphans);
     }
+
     Ok(())
 }
 
@@ -134,6 +141,7 @@ async fn until_running(testbed: &mut Testbed, jid: JobId) -> anyhow::Result<()> 
         if mark.count >= testbed.minions as u64 {
             return Ok(());
         }
+
         ensure!(
             testbed.clock.monotonic().saturating_sub(began) < PATIENCE,
             "{jid} runs on {} of {} minions",
@@ -173,6 +181,7 @@ async fn strike(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::R
             return Ok(Some(testbed.clock.monotonic().saturating_sub(began).as_secs_f64()));
         }
     }
+
     Ok(None)
 }
 
@@ -192,6 +201,7 @@ async fn change(testbed: &Testbed, change: MemberChange, number: usize) -> anyho
         }
         anyhow::Ok(())
     };
+
     tokio::time::timeout(PATIENCE, waited)
         .await
         .with_context(|| format!("{change} {master} takes too long"))?
@@ -207,6 +217,7 @@ async fn mend(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Res
         Fault::Blackhole => hole::heal(testbed, number).await?,
         Fault::Drain => change(testbed, MemberChange::Undrain, number).await?,
     }
+
     testbed.cluster.wait_for_serving(number, BACK).await?;
     testbed.cluster.wait_for_voters(MASTERS).await?;
     testbed.wait_for_all("the fleet to be whole again").await?;
@@ -228,6 +239,7 @@ async fn until_moved(
         for moved in &all {
             now.insert(&moved.minion, moved.master.as_deref());
         }
+
         let away = |minion: &&String| {
             now.get(minion.as_str()).is_none_or(|master| master.is_none_or(|master| master == name))
         };
@@ -235,6 +247,7 @@ async fn until_moved(
         if missing == 0 {
             return Ok(all);
         }
+
         let waited = testbed.clock.monotonic().saturating_sub(began);
         ensure!(
             waited < BACK,
@@ -242,6 +255,7 @@ async fn until_moved(
             own.len(),
             waited.as_secs()
         );
+
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -266,6 +280,7 @@ fn gaps_of(moved: &[Moved], name: &str, own: &[String], struck_us: u64, fault: F
             }
         }
     }
+
     own.iter().filter_map(|minion| found.get(minion.as_str()).copied()).collect()
 }
 
@@ -276,10 +291,12 @@ pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
     for master in &mut testbed.cluster.fleet.masters {
         master.process.take().context("it runs")?.kill();
     }
+
     let struck_us = testbed.wall_us();
     for number in 0..MASTERS {
         testbed.cluster.fleet.start_master(number)?;
     }
+
     // Those that have not noticed yet still say that they work.
     let mut back: BTreeMap<String, Option<u64>> = BTreeMap::new();
     let began = testbed.clock.monotonic();
@@ -290,6 +307,7 @@ pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
                 back.insert(moved.minion, at);
             }
         }
+
         let waited = testbed.clock.monotonic().saturating_sub(began);
         ensure!(
             waited < PATIENCE,
@@ -299,6 +317,7 @@ pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+
     let last = back.values().flatten().max().copied().unwrap_or(struck_us);
     arguments.put(
         "restart_all_s",
@@ -306,6 +325,7 @@ pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
         "s",
         testbed.minions,
     );
+
     testbed.cluster.wait_for_voters(MASTERS).await?;
     Ok(())
 }
@@ -321,6 +341,7 @@ mod tests {
             master: master.map(str::to_owned),
             at_us,
         };
+
         let events = [
             moved("web-1", Some("b"), 500_000),
             moved("web-1", None, 1_500_000),
@@ -330,6 +351,7 @@ mod tests {
             moved("web-1", Some("b"), 3_000_000),
             moved("web-3", Some("b"), 9_000_000),
         ];
+
         let own = ["web-1".to_owned(), "web-2".to_owned()];
         assert_eq!(gaps_of(&events, "a", &own, 1_000_000, Fault::Kill), [2.0, 1.0]);
         assert_eq!(gaps_of(&events, "a", &own, 1_000_000, Fault::Drain), [1.3, 0.0]);

@@ -20,6 +20,7 @@ pub async fn cut(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
     let others = (0..MASTERS).filter(|other| *other != number);
     let peers = others.map(|other| testbed.cluster.fleet.masters[other].name.clone()).collect();
     let fault = Fault::Cut { peers, direction: Direction::Both, minions: true };
+
     let drill = DRILL.to_owned();
     let title = "a black-holed master".to_owned();
     ask(

@@ -143,6 +143,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         large(arguments, &mut testbed).await?;
         testbed.swarm.quit().await?;
     }
+
     if arguments.wants(Part::Small) {
         let ours = small::measure(arguments, &dir.path().join("small")).await?;
         if arguments.peers {
@@ -171,6 +172,7 @@ async fn large(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<(
         work::jobs_to_one(arguments, testbed).await?;
         work::jobs_to_all(arguments, testbed).await?;
     }
+
     for (part, fault) in [
         (Part::Kill, Fault::Kill),
         (Part::Stop, Fault::Stop),
@@ -181,8 +183,10 @@ async fn large(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<(
             gaps::measure(arguments, testbed, fault).await?;
         }
     }
+
     if arguments.wants(Part::Restart) {
         gaps::restart_all(arguments, testbed).await?;
     }
+
     Ok(())
 }

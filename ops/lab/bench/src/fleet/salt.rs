@@ -13,11 +13,13 @@ pub fn compare(arguments: &Arguments, dir: &Path, ours: &Reached) -> anyhow::Res
     eprintln!("… stock Salt: one master, {MINIONS} minions");
     let mut script = peer::script("salt");
     script.arg(dir).arg(MINIONS.to_string()).args(TARGETS.map(|count| count.to_string()));
+
     let output = script.stderr(Stdio::inherit()).output().context("ops/lab/bench/peers/salt")?;
     for line in String::from_utf8_lossy(&output.stdout).lines() {
         let [name, value, minions] = line.split(' ').collect::<Vec<_>>()[..] else {
             bail!("{line:?} is no figure")
         };
+
         let units = [("_per_s", "returns/s"), ("_ms", "ms"), ("_mib", "MiB"), ("_s", "s")];
         let unit = units
             .into_iter()
@@ -31,6 +33,7 @@ pub fn compare(arguments: &Arguments, dir: &Path, ours: &Reached) -> anyhow::Res
         figure.ratio = own.map(|own| if unit == "returns/s" { own / value } else { value / own });
         aim::judged(figure).print(arguments.output);
     }
+
     ensure!(output.status.success(), "ops/lab/bench/peers/salt ended with {}", output.status);
     Ok(())
 }

@@ -59,6 +59,7 @@ pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<Reache
         percentile(held.map(|kib| kib as f64 / 1024.0).collect(), 50),
         "MiB",
     );
+
     for count in TARGETS {
         eprintln!("… saltern run to {count}");
         let server = cluster.fleet.server_list();
@@ -71,6 +72,7 @@ pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<Reache
         }
         put(format!("cli_ping_{count}_ms"), percentile(walls, 50), "ms");
     }
+
     eprintln!("… returns of {MINIONS} minions");
     let took =
         work::submit_and_wait(&cluster, &clock, &jobs::for_all("test.ping", &[]), JOBS).await?;
@@ -90,6 +92,7 @@ async fn frozen(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<(u
             .map(|number| metric(cluster, number, "saltern_sessions_standby"))
             .sum()
     };
+
     // As minions stand that have run for a while.
     let began = clock.monotonic();
     while held(cluster)? < MINIONS as f64 {
@@ -99,12 +102,14 @@ async fn frozen(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<(u
         );
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     eprintln!("… a master is frozen");
     let list = cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
     let mut own: BTreeMap<String, usize> = BTreeMap::new();
     for master in list.minions.into_iter().filter_map(|minion| minion.master) {
         *own.entry(master).or_default() += 1;
     }
+
     let (name, _) =
         own.into_iter().max_by_key(|(_, count)| *count).context("no minion says where it is")?;
     let masters = &cluster.fleet.masters;
@@ -151,8 +156,10 @@ async fn start(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<f64
         for master in masters.clone() {
             cluster.wait(master, "the minion to be gone", "/v1/minions", gone).await?;
         }
+
         let began = clock.monotonic();
         cluster.fleet.start_minion(0)?;
+
         // All masters in turn: the minion's own one knows at once, the others only with its next
         // update of presence.
         let back = async {
@@ -167,9 +174,11 @@ async fn start(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<f64
             }
             anyhow::Ok(())
         };
+
         tokio::time::timeout(PATIENCE, back).await??;
         walls.push(clock.monotonic().saturating_sub(began).as_secs_f64());
     }
+
     Ok(percentile(walls, 50))
 }
 

@@ -80,10 +80,12 @@ impl Testbed {
             ),
             ..Plan::default()
         };
+
         let mut cluster =
             Cluster::bring_up_masters(plan, &mut |what| eprintln!("… {what}")).await?;
         cluster.wait_for_voters(MASTERS).await?;
         let masters_alone_kib = memory_kib(&cluster);
+
         let fleet = &cluster.fleet;
         let port = fleet.ports().session;
         let wanted = SwarmPlan {
@@ -101,6 +103,7 @@ impl Testbed {
             extra: format!("region: {REGION}\n{}", arguments.minion_extra),
             per_second: FIRST_PER_SECOND,
         };
+
         eprintln!("… starting a swarm of {minions}, whose keys are accepted as they come");
         let mut swarm = Swarm::start(&wanted)?;
         let clock = SystemClock::new();
@@ -110,15 +113,18 @@ impl Testbed {
             if figures.ready == minions {
                 break;
             }
+
             if figures.pending > 0
                 && let Err(error) = cluster.accept_all(0).await
             {
                 // The masters may have no quorum at that moment: an operator would ask again, too.
                 eprintln!("… {error}");
             }
+
             ensure!(clock.monotonic() < patience, "{} of {minions} minions work", figures.ready);
             tokio::time::sleep(ACCEPT_AGAIN).await;
         }
+
         let places = BTreeMap::new();
         Ok(Self { cluster, swarm, minions, clock, masters_alone_kib, places })
     }
@@ -171,6 +177,7 @@ impl Testbed {
             most = most.max(figures.standby);
             tokio::time::sleep(SETTLE_LOOK).await;
         }
+
         eprintln!("… {most} of {} minions hold a second session", self.minions);
         Ok(())
     }
@@ -186,6 +193,7 @@ impl Testbed {
             self.swarm.order("start").await?;
             self.wait_for_all("the fleet to be spread").await?;
         }
+
         self.settle().await?;
         self.moved();
         Ok(())

@@ -73,12 +73,14 @@ impl Calm {
             "µs",
             testbed.minions,
         );
+
         arguments.put(
             format!("{burst}_masters_cpu_us"),
             used_us / count.max(1) as f64,
             "µs",
             testbed.minions,
         );
+
         let entries = testbed.metric(self.leader, "saltern_raft_applied_index")? - self.entries;
         arguments.put(format!("{burst}_entries"), entries, "entries", testbed.minions);
         let elections = testbed.metric(self.leader, "saltern_raft_term")? - self.term;
@@ -97,6 +99,7 @@ impl Calm {
 pub async fn memory_of_new(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     testbed.settle().await?;
     tokio::time::sleep(REST).await;
+
     let more = testbed.masters_kib().saturating_sub(testbed.masters_alone_kib);
     arguments.put(
         "kib_per_new_minion",
@@ -104,6 +107,7 @@ pub async fn memory_of_new(arguments: &Arguments, testbed: &mut Testbed) -> anyh
         "KiB",
         testbed.minions,
     );
+
     let figures = testbed.swarm.figures().await?;
     let each = figures.resident_kib as f64 / testbed.minions as f64;
     arguments.put("swarm_kib_per_minion", each, "KiB", testbed.minions);
@@ -119,9 +123,11 @@ pub async fn memory(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Res
     for master in &mut testbed.cluster.fleet.masters {
         master.process.take().context("it runs")?.kill();
     }
+
     for number in 0..MASTERS {
         testbed.cluster.fleet.start_master(number)?;
     }
+
     testbed.cluster.wait_for_voters(MASTERS).await?;
     tokio::time::sleep(REST).await;
     let without = testbed.masters_kib();
@@ -169,6 +175,7 @@ pub async fn ping(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Resul
     eprintln!("… test.ping to {} minions", testbed.minions);
     testbed.settle().await?;
     let calm = Calm::begin(testbed).await?;
+
     let mut client = testbed.client();
     let mut walls = Vec::new();
     for _ in 0..arguments.repeats() {
@@ -177,6 +184,7 @@ pub async fn ping(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Resul
         until_done(&mut client, jid).await?;
         walls.push(testbed.clock.monotonic().saturating_sub(began).as_secs_f64());
     }
+
     tell_each(&walls);
     arguments.put("ping_fleet_s_p50", percentile(walls.clone(), 50), "s", testbed.minions);
     arguments.put("ping_fleet_s_p99", percentile(walls, 99), "s", testbed.minions);
@@ -203,6 +211,7 @@ async fn until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
             tokio::time::sleep(LOOK).await;
         }
     };
+
     let job = tokio::time::timeout(PATIENCE, look)
         .await
         .with_context(|| format!("{jid} is not done"))??;
@@ -215,6 +224,7 @@ async fn until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
             missing.first()
         );
     }
+
     Ok(())
 }
 
@@ -238,6 +248,7 @@ pub async fn publish(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Re
         );
         walls.push(mark.last_us.saturating_sub(began_us) as f64 / 1e6);
     }
+
     tell_each(&walls);
     arguments.put("publish_fleet_s_p50", percentile(walls.clone(), 50), "s", testbed.minions);
     arguments.put("publish_fleet_s_p99", percentile(walls.clone(), 99), "s", testbed.minions);
@@ -267,6 +278,7 @@ pub async fn jobs_to_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
         submit_and_wait(&testbed.cluster, &testbed.clock, &jobs::for_all("test.ping", &[]), count)
             .await?;
     arguments.put("jobs_per_s_all", count as f64 / took, "jobs/s", testbed.minions);
+
     arguments.put(
         "returns_acked_per_s",
         (count * testbed.minions) as f64 / took,
@@ -296,9 +308,11 @@ pub async fn submit_and_wait(
             anyhow::Ok(())
         });
     }
+
     while let Some(submitted) = submitters.join_next().await {
         submitted??;
     }
+
     let mut client = cluster.client(0);
     let settled = async {
         while !client.get::<JobPage>("/v1/jobs", "limit=1&active=true").await?.value.jobs.is_empty()
@@ -307,8 +321,10 @@ pub async fn submit_and_wait(
         }
         anyhow::Ok(())
     };
+
     tokio::time::timeout(PATIENCE, settled).await.context("jobs stay open")??;
     let took = clock.monotonic().saturating_sub(began).as_secs_f64();
+
     let page = client.get::<JobPage>("/v1/jobs", &format!("limit={}", count.min(100))).await?.value;
     for job in page.jobs {
         ensure!(
@@ -319,5 +335,6 @@ pub async fn submit_and_wait(
             job.targeted
         );
     }
+
     Ok(took)
 }

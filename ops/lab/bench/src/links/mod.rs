@@ -75,6 +75,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     if is_chosen(Case::Slow) {
         measure_slow_link(&mut testbed, arguments).await?;
     }
+
     Ok(())
 }
 
@@ -117,6 +118,7 @@ async fn measure_slow_link(testbed: &mut Testbed, arguments: &Arguments) -> anyh
     for line in &lost {
         eprintln!("… {line}");
     }
+
     Figure::seconds("download_1mb_128_kbit_s", took).print(arguments.output);
     with_aim(Figure::new("sessions_lost_128_kbit", lost.len() as f64, "sessions"), 0.0)
         .print(arguments.output);

@@ -79,6 +79,7 @@ impl Testbed {
             addresses: net.masters(),
             ..Plan::default()
         };
+
         let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
         Ok(Self { cluster, net, directory })
     }
@@ -101,6 +102,7 @@ impl Testbed {
             }
             anyhow::Ok(())
         };
+
         tokio::time::timeout(PATIENCE, connected).await.context("the minion did not connect")??;
 
         // The last handshake takes a few round trips after its TCP connection is established.
@@ -173,6 +175,7 @@ impl Testbed {
             "{} did not finish; lost sessions: {lost:#?}",
             job.function
         );
+
         let returned = view.returns.into_values().next();
         Ok(returned
             .with_context(|| format!("{} has no return; lost sessions: {lost:#?}", job.function))?

@@ -93,6 +93,7 @@ impl Etcd {
             "perf",
             "--load=l",
         ]);
+
         command.stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
         let output = tokio::time::timeout(CHECK_PATIENCE, command.output())
             .await
@@ -148,6 +149,7 @@ impl Gateway {
             "POST {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nContent-Length: {len}\r\n\r\n{body}"
         );
         self.stream.get_mut().write_all(request.as_bytes()).await?;
+
         let mut len = None;
         let mut good = false;
         let mut line = String::new();
@@ -167,6 +169,7 @@ impl Gateway {
                 break;
             }
         }
+
         let mut answer = vec![0; len.context("etcd told no length")?];
         self.stream.read_exact(&mut answer).await?;
         anyhow::ensure!(good, "etcd refused: {}", String::from_utf8_lossy(&answer));

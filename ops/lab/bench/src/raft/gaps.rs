@@ -45,6 +45,7 @@ async fn one(group: &mut Group, change: Change, watched: Duration) -> anyhow::Re
         async move { survivor.ask(question, watched + ASK_WITHIN).await }
     });
     tokio::time::sleep(BEFORE).await;
+
     match change {
         Change::Kill => group.kill(leader)?,
         Change::Transfer => {
@@ -54,6 +55,7 @@ async fn one(group: &mut Group, change: Change, watched: Duration) -> anyhow::Re
                 .await?;
         }
     }
+
     let seen = watching.await??;
     anyhow::ensure!(seen.number("count")? > 0.0, "nothing was written at all");
     if change == Change::Kill {
@@ -61,5 +63,6 @@ async fn one(group: &mut Group, change: Change, watched: Duration) -> anyhow::Re
         group.restart(leader)?;
         group.wait_for(leader, applied, ASK_WITHIN).await?;
     }
+
     seen.number("gap_ms")
 }

@@ -66,6 +66,7 @@ impl Group {
             distances,
             ..Plan::default()
         };
+
         let cluster = Cluster::bring_up_masters(plan, &mut |what| eprintln!("… {what}")).await?;
         let dirs = cluster.fleet.masters.iter().map(|master| master.dir.clone()).enumerate();
         let members = dirs.map(|(number, dir)| Member::new(number, &dir)).collect();
@@ -140,6 +141,7 @@ impl Group {
             }
             anyhow::Ok(())
         };
+
         let late =
             || format!("member {} has not applied entry {index} within {within:?}", number + 1);
         tokio::time::timeout(within, look).await.with_context(late)?

@@ -27,6 +27,7 @@ pub async fn fdatasync_per_s(
         let clock = clock.clone();
         running.spawn_blocking(move || one_loop(&path, within, &clock));
     }
+
     let mut sum = 0.0;
     while let Some(rate) = running.join_next().await {
         sum += rate??;
@@ -38,6 +39,7 @@ fn one_loop(path: &Path, within: Duration, clock: &impl Clock) -> anyhow::Result
     let mut file = File::options().create(true).truncate(true).write(true).open(path)?;
     file.write_all(&vec![1; PAGE_BYTES * usize::try_from(PAGES)?])?;
     file.sync_all()?;
+
     let page = [7; PAGE_BYTES];
     let started = clock.monotonic();
     let mut count = 0_u64;
@@ -47,6 +49,7 @@ fn one_loop(path: &Path, within: Duration, clock: &impl Clock) -> anyhow::Result
         file.sync_data()?;
         count += 1;
     }
+
     let rate = count as f64 / clock.monotonic().saturating_sub(started).as_secs_f64();
     std::fs::remove_file(path)?;
     Ok(rate)

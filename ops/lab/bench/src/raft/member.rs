@@ -57,6 +57,7 @@ impl Member {
         stream.write_all(format!("{question}\n").as_bytes()).await?;
         let mut line = String::new();
         BufReader::new(stream).read_line(&mut line).await?;
+
         let answer: Value = serde_json::from_str(&line).with_context(|| {
             format!("member {} ended while it was asked {question}", self.number + 1)
         })?;

@@ -175,12 +175,14 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         run.etcd = Etcd::start(dir.path()).await?;
         run.nats = Nats::start(dir.path()).await?;
     }
+
     let near =
         [Part::Writes, Part::Batched, Part::Returns, Part::Revoke, Part::Kill, Part::Transfer];
     if near.iter().any(|part| arguments.wants(*part)) {
         let mut group = Group::start(dir.path(), &arguments.extra).await?;
         run.near(&mut group).await?;
     }
+
     (run.etcd, run.nats) = (None, None);
     if arguments.wants(Part::Geo) {
         let extra = format!("profile: geo\n{}", arguments.extra);
@@ -188,10 +190,12 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let mut group = Group::start_apart(dir.path(), &extra, apart).await?;
         run.geo(&mut group).await?;
     }
+
     if arguments.wants(Part::Snapshot) {
         let mut group = Group::start(dir.path(), &arguments.extra).await?;
         run.snapshot(&mut group).await?;
     }
+
     Ok(())
 }
 
@@ -237,6 +241,7 @@ impl Run<'_> {
         if arguments.wants(Part::Transfer) {
             self.gaps(group, "gap_transfer", Change::Transfer, arguments.rounds(), WATCHED).await?;
         }
+
         Ok(())
     }
 
@@ -246,6 +251,7 @@ impl Run<'_> {
         let limit =
             limit::fdatasync_per_s(&dir, MEMBERS, self.arguments.within(), &self.clock).await?;
         self.put("fdatasync_per_s", limit, "syncs/s");
+
         for writers in self.arguments.writers() {
             eprintln!("… single writes by {writers}");
             let before = group.processor_us();
@@ -278,6 +284,7 @@ impl Run<'_> {
             let theirs =
                 etcd.through_gateway(writers, self.arguments.within(), &self.clock).await?;
             self.put_peer(etcd::NAME, &name, theirs, rate, "writes/s");
+
             if writers == CHECKED_WRITERS && !self.arguments.quick {
                 self.put_peer(
                     etcd::CHECKED_NAME,
@@ -288,6 +295,7 @@ impl Run<'_> {
                 );
             }
         }
+
         Ok(())
     }
 
@@ -305,6 +313,7 @@ impl Run<'_> {
             let payload = said.number("count")? * PAYLOAD_BYTES * MEMBERS as f64;
             self.put("write_amplification", (group.written() - before) / payload, "bytes/byte");
         }
+
         Ok(())
     }
 
@@ -325,6 +334,7 @@ impl Run<'_> {
             let said = group.leader().await?.ask(question, within + ASK_WITHIN).await?;
             self.put(format!("{name}_p50"), said.number("p50_ms")?, "ms");
             self.put(format!("{name}_p99"), said.number("p99_ms")?, "ms");
+
             if large {
                 self.put(
                     "returns_16mib_mib_per_s",
@@ -333,6 +343,7 @@ impl Run<'_> {
                 );
             }
         }
+
         Ok(())
     }
 

@@ -154,6 +154,7 @@ impl Connection {
                 anyhow::ensure!(!line.starts_with("-ERR"), "the member says {line}");
                 continue;
             };
+
             let len: usize = rest
                 .split_whitespace()
                 .next_back()

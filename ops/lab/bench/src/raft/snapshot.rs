@@ -35,6 +35,7 @@ pub async fn measure(group: &mut Group, mib: u64, clock: &impl Clock) -> anyhow:
     group.kill(away)?;
     eprintln!("… filling the state with {mib} MiB");
     leader.ask(json!({ "do": "fill", "mib": mib }), PATIENCE).await?;
+
     let load = tokio::spawn({
         let leader = leader.clone();
         async move {
@@ -47,8 +48,10 @@ pub async fn measure(group: &mut Group, mib: u64, clock: &impl Clock) -> anyhow:
             }
         }
     });
+
     eprintln!("… making a snapshot");
     let made = leader.ask(json!({ "do": "snapshot" }), PATIENCE).await?.number("seconds")?;
+
     // The log is purged behind it, so that the member cannot come back without it.
     let wanted = group.standing(leader.number).await?.number("applied")?;
     let started = clock.monotonic();

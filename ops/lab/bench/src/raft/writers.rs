@@ -37,9 +37,11 @@ where
             anyhow::Ok(count)
         });
     }
+
     let mut count = 0;
     while let Some(written) = tasks.join_next().await {
         count += written??;
     }
+
     Ok(count as f64 / clock.monotonic().saturating_sub(started).as_secs_f64())
 }

@@ -278,6 +278,7 @@ impl Holders {
         if threshold == 0 || self.shares.len() < threshold {
             return Err(misfit());
         }
+
         let points = self.shares.iter().map(|(holder, public)| Ok((*holder, point(public)?)));
         let points = points.collect::<Result<Vec<_>, _>>()?;
         let (first, others) = points.split_at(threshold);
@@ -389,6 +390,7 @@ impl Ceremony<'_> {
             self.verifying_key()?,
             threshold,
         );
+
         let part =
             frost::round2::sign(&self.package()?, &nonces.0, &key).map_err(protocol)?.serialize();
         part.try_into()
@@ -409,11 +411,13 @@ impl Ceremony<'_> {
                 part.map_err(|_| ThresholdError::WrongPart(*master))?,
             );
         }
+
         let mut verifying = BTreeMap::new();
         for (master, public) in &self.holders.shares {
             let share = frost::keys::VerifyingShare::deserialize(&public.0).map_err(protocol)?;
             verifying.insert(identifier(*master)?, share);
         }
+
         let threshold = Some(self.holders.threshold);
         let keys = frost::keys::PublicKeyPackage::new(verifying, self.verifying_key()?, threshold);
         let blame = |error: frost::Error| {
@@ -423,6 +427,7 @@ impl Ceremony<'_> {
                 .find(|master| identifier(**master).is_ok_and(|id| culprits.contains(&id)));
             culprit.map_or_else(|| protocol(error), |master| ThresholdError::WrongPart(*master))
         };
+
         signature(&frost::aggregate(&self.package()?, &read, &keys).map_err(blame)?)
     }
 }

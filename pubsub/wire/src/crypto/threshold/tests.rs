@@ -50,6 +50,7 @@ impl Held {
                 .map(|dealer| self.shares[dealer].part_for(*dealer, *holder, &sharing));
             (*holder, Share::add_up(&parts.collect::<Vec<_>>()))
         };
+
         let shares: BTreeMap<_, _> = sharing.holders.iter().map(add_up).collect();
         let public = shares.iter().map(|(holder, share)| (*holder, share.public_key())).collect();
         Self { key: self.key, holders: Holders { number, threshold, shares: public }, shares }
@@ -65,6 +66,7 @@ impl Held {
             nonces.insert(MasterId(*signer), secret);
             commitments.insert(MasterId(*signer), public);
         }
+
         let ceremony =
             Ceremony { key: &self.key, holders: &self.holders, commitments: &commitments, message };
         let mut parts = BTreeMap::new();
@@ -75,6 +77,7 @@ impl Held {
                 ceremony.sign(share, signer, nonces.remove(&signer).expect("committed"))?,
             );
         }
+
         ceremony.aggregate(&parts)
     }
 
@@ -93,14 +96,17 @@ fn a_majority_signs_as_the_whole_key_did_and_fewer_do_not() {
     let whole = alone.shares[&MasterId(1)].sign_alone(b"\0hello");
     assert_eq!(alone.key.verify("", b"hello", &whole), Ok(()));
     assert!(alone.signs(&[1]), "alone, the protocol gives the same");
+
     let three = alone.pass_on(&[1], &[1, 2, 3]);
     let five = three.pass_on(&[3, 2], &[2, 3, 4, 5, 1_000_007]);
     for held in [&three, &five] {
         held.holders.fit(&held.key).expect("shares of one key");
     }
+
     assert!(three.signs(&[1, 2]) && three.signs(&[2, 3]) && three.signs(&[1, 2, 3]));
     assert!(!three.signs(&[1]) && !three.signs(&[3]));
     assert!(five.signs(&[2, 4, 1_000_007]) && !five.signs(&[2, 4]));
+
     let combined = |ids: &[u64]| {
         let shares: Vec<_> =
             ids.iter().map(|id| (MasterId(*id), five.shares[&MasterId(*id)].clone())).collect();
@@ -132,6 +138,7 @@ fn shares_of_another_key_and_of_another_sharing_are_noticed() {
     mixed.shares[2] = again.holders.shares[2];
     assert!(mixed.fit(&three.key).is_err());
     assert!(three.holders.fit(&three.shares[&MasterId(1)].public_key()).is_err());
+
     let few = Holders { shares: three.holders.shares[..1].to_vec(), ..three.holders.clone() };
     assert!(few.fit(&three.key).is_err());
 }
@@ -155,6 +162,7 @@ fn bytes_that_are_no_share_are_refused() {
             Err(ThresholdError::Malformed("a share"))
         );
     }
+
     let share = Share::whole(&Zeroizing::new([5; 32]));
     assert_eq!(Share::from_bytes(&share.to_bytes()), Ok(share.clone()));
     let shown = format!("{share:?}");

@@ -72,11 +72,13 @@ fn postgres_privileges(machine: &Sandbox) {
             .converges("postgres_privileges.present", with(&grant, json!({"grant_option": true})));
         machine.converges("postgres_privileges.absent", grant);
     }
+
     machine.converges(
         "postgres_privileges.absent",
         with(&on("database", "shop", "temp"), json!({"name": "public"})),
     );
     assert_eq!(psql(machine, "SELECT has_database_privilege('ada', 'shop', 'temp')"), "f");
+
     machine.fails(
         "postgres_privileges.present",
         on("table", "nonesuch", "all"),
@@ -105,12 +107,14 @@ fn postgres_objects(machine: &Sandbox) {
         ),
         "ada"
     );
+
     machine.converges("postgres_extension.absent", hstore);
     machine.converges("postgres_schema.absent", schema);
     for (owner, cost) in [("postgres", 1.5), ("ada", 2.5)] {
         let space = json!({"name": "space", "directory": "/srv/space", "owner": owner, "options": {"seq_page_cost": cost}});
         machine.converges("postgres_tablespace.present", space);
     }
+
     machine.converges("postgres_tablespace.absent", json!({"name": "space"}));
 }
 
@@ -119,6 +123,7 @@ fn mariadb_gets_users_databases_and_grants() {
     on_machine("mariadb-server", "Debian", |machine| {
         let grant = |grant: &str, database: &str| json!({"name": "a", "user": HOSTILE, "grant": grant, "database": database});
         machine.fails("mysql_grants.present", grant("all", "*.*"), "does not exist");
+
         for login in [
             json!({"allow_passwordless": true}),
             json!({"unix_socket": true}),
@@ -126,6 +131,7 @@ fn mariadb_gets_users_databases_and_grants() {
         ] {
             machine.converges("mysql_user.present", with(&login, json!({"name": HOSTILE})));
         }
+
         for grant in [
             with(&grant("all", "*.*"), json!({"grant_option": true})),
             with(&grant("select", "`shop%`.*"), json!({"escape": false})),
@@ -136,6 +142,7 @@ fn mariadb_gets_users_databases_and_grants() {
             machine.converges("mysql_grants.present", grant.clone());
             machine.converges("mysql_grants.absent", grant);
         }
+
         machine.converges("mysql_grants.present", grant("create, drop", "my_app.*"));
         machine.converges(
             "mysql_grants.present",

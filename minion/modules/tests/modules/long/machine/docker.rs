@@ -22,9 +22,11 @@ fn images(machine: &Sandbox) {
             json!({"build": machine.real("/app"), "dockerfile": "Recipe", "kwargs": {"buildargs": {"V": version}}}),
         )
     };
+
     machine.converges("docker_image.present", build(1));
     assert_eq!(watched(machine, "docker_image.present", &build(1)), json!({}));
     assert_ne!(watched(machine, "docker_image.present", &build(2)), json!({}));
+
     machine.sh("docker push localhost:5000/app:1; docker save base > srv/one; \
                 docker save base localhost:5000/app > srv/two");
     machine.converges("docker_image.absent", json!({"name": "localhost:5000/app:1"}));
@@ -43,8 +45,10 @@ fn containers(machine: &Sandbox) {
     machine.sh("docker run -d --name web -p 80:80 -v /srv:/srv -e A=1 --cap-drop mknod base");
     let web = json!({"name": "web", "image": "base", "publish": "80:80", "binds": "/srv:/srv", "env": "A=1", "cap_drop": "MKNOD"});
     machine.holds(running, web.clone());
+
     // What a killed run leaves.
     machine.sh("docker create --name web.saltern-new base");
+
     for (mistake, says) in [
         (json!({"memory": 1}), "Docker answers 400"),
         (json!({"image": "localhost:5000/nonesuch"}), "not found"),
@@ -53,6 +57,7 @@ fn containers(machine: &Sandbox) {
         machine.fails(running, with(&web, mistake), says);
         machine.holds(running, web.clone());
     }
+
     let more = json!({
         "image": "localhost:5000/app:1", "env": {"A": "é \"\\\n"}, "rm": true, "entrypoint": "/bin/serve", "labels": "plain",
         "healthcheck": {"test": "true"}, "memory": "64m", "mounts": [{"type": "tmpfs", "target": "/a"}],

@@ -43,6 +43,7 @@ fn on_machine(subject: &str, os_family: &str, scenario: impl FnOnce(&Sandbox)) {
         machine.host = handle(&machine, os_family, "/");
         return scenario(&machine);
     }
+
     let program = std::env::current_exe().expect("this program");
     let thread = std::thread::current();
     let mut arguments: Vec<String> =
@@ -86,6 +87,7 @@ fn package_files_are_installed_and_verified(machine: &Sandbox, suffix: &str) {
     let file =
         json!({"name": "file", "sources": [{"alpha": "salt://package"}], "pkg_verify": true});
     assert_eq!(machine.converges("pkg.installed", file.clone())["alpha"]["new"], "1.0-1");
+
     machine.sh("rm /opt/alpha");
     machine.converges("pkg.installed", file);
     machine.sh("grep 1.0 /opt/alpha");
@@ -100,6 +102,7 @@ fn versions_are_ordered_as_by(machine: &Sandbox, oracle: &str) {
         let piece = |at: usize| pieces[usize::from(bytes[at]) % pieces.len()];
         format!("1{}{}-1{}", piece(0), piece(1), piece(2))
     };
+
     for (a, b) in (0..200).map(|seed| (version(seed), version(seed + 1))) {
         let expected = machine.sh(&format!("a={a} b={b}; {oracle}"));
         assert_eq!(
@@ -133,6 +136,7 @@ fn apt_installs_holds_and_purges() {
             json!({"name": "alpha", "version": "latest", "update_holds": true}),
         );
         assert_eq!(machine.call("pkg.unhold alpha")["alpha"]["changes"]["old"], "hold");
+
         machine.holds(
             "pkg.installed",
             json!({"name": "beta,letter", "hold": true, "only_upgrade": true}),
@@ -148,6 +152,7 @@ fn apt_installs_holds_and_purges() {
             machine.run("pkg.removed", &json!({"name": "alpha"}), true).changes["beta"]["new"],
             "removed"
         );
+
         let oracle =
             "is() { dpkg --compare-versions $a $1 $b && echo $2; }; is lt -1 || is gt 1 || echo 0";
         versions_are_ordered_as_by(machine, oracle);
@@ -166,6 +171,7 @@ fn the_next_run_goes_on_after_dpkg_was_locked_killed_or_out_of_space() {
             "The package manager is still locked",
         );
         drop(lock);
+
         for (fault, says, remedy) in [
             ("touch /tmp/kill-postinst", "dpkg exited unexpectedly", "true"),
             ("touch /tmp/kill-preinst", "dpkg exited unexpectedly", "true"),
@@ -192,6 +198,7 @@ fn apt_trusts_a_repository_by_its_key() {
     on_machine("signed", "Debian", |machine| {
         let unsigned = json!({"name": "deb file:/srv/repo ./"});
         machine.fails("pkgrepo.managed", unsigned.clone(), "NO_PUBKEY");
+
         for more in [
             json!({"signedby": "/etc/apt/keyrings/a.gpg", "file": "/etc/apt/sources.list.d/a.sources"}),
             json!({}),
@@ -249,6 +256,7 @@ fn systemd_restarts_reloads_and_masks() {
                 .expect("it reacts")
                 .comment
         };
+
         assert_eq!(watch(true, false), "Service started");
         let first = pid();
         machine.sh("rm /tmp/reloaded");
@@ -257,6 +265,7 @@ fn systemd_restarts_reloads_and_masks() {
             ["Service is set to be restarted", "Service reloaded"]
         );
         assert_eq!(pid(), first);
+
         machine.sh("rm /tmp/reloaded; sed -i 's/sleep 1000/sleep 2000/' \
                  /etc/systemd/system/demo.service");
         assert_eq!(watch(false, false), "Service restarted");
@@ -266,12 +275,14 @@ fn systemd_restarts_reloads_and_masks() {
                     .to_string()
                     .contains("sleep 2000")
         );
+
         assert_eq!(machine.call("service.status dem*"), json!({"demo": true}));
 
         machine.converges("service.masked", json!({"name": "cron"}));
         machine.converges("service.dead", json!({"name": "cron"}));
         let running = machine.call("service.get_running").to_string();
         assert!(running.contains("demo") && !running.contains("cron"), "{running}");
+
         machine.fails("service.running", json!({"name": "cron"}), "is masked");
         machine.converges("service.running", json!({"name": "cron", "unmask": true}));
         machine.call("service.mask cron runtime=True");
@@ -297,6 +308,7 @@ fn systemd_restarts_reloads_and_masks() {
         machine.converges("service.enabled", json!({"name": "demo"}));
         machine.converges("service.disabled", json!({"name": "getty@"}));
         assert!(machine.call("ps.pgrep systemd-journald").is_array());
+
         machine.call("system.reboot 30");
         machine.sh("grep MODE=reboot /run/systemd/shutdown/scheduled; shutdown -c");
         answers(
@@ -304,6 +316,7 @@ fn systemd_restarts_reloads_and_masks() {
             json!({"system.set_computer_name web2": true, "system.get_computer_name": "web2"}),
         );
         assert_eq!(machine.call("ps.pkill cron root")["killed"].as_array().map(Vec::len), Some(1));
+
         machine.sh("truncate -s 1M disk; mkswap -q -L 'a b' disk");
         assert_eq!(machine.call("disk.blkid @/disk")[machine.real("/disk")]["LABEL"], "a b");
         machine.converges("locale.present", json!({"name": "de_DE ISO-8859-1"}));
@@ -340,6 +353,7 @@ fn accounts_are_added_changed_and_removed() {
         machine.sh(r#"perl -e '$hash = (getpwnam "ada")[1]; exit(crypt("two", $hash) ne $hash)'"#);
         machine.sh("echo ada:three | chpasswd --crypt-method SHA256");
         machine.holds("user.present", ada(json!({"password": "three", "hash_password": true})));
+
         for more in [
             json!({"password_lock": true}),
             json!({"password_lock": false}),
@@ -347,6 +361,7 @@ fn accounts_are_added_changed_and_removed() {
         ] {
             machine.converges("user.present", ada(more));
         }
+
         machine.converges(
             "user.present",
             ada(json!({"home": "/srv/a/ada", "password_lock": true, "inactdays": 3})),
@@ -373,12 +388,14 @@ fn accounts_are_added_changed_and_removed() {
             machine.sh("runuser -u ada -- ssh-keygen -F localhost | grep -c '^|1|'").trim(),
             "1"
         );
+
         machine.sh("ln -sf /etc/shadow ~ada/.ssh/known_hosts");
         machine.fails("ssh_known_hosts.present", known, "Permission denied");
 
         machine.converges("group.present", json!({"name": "crew", "members": []}));
         machine.converges("user.absent", ada(json!({"purge": true})));
         machine.converges("group.absent", json!({"name": "crew"}));
+
         let by_hand = "group.add band 3000; group.chgid band 3001; \
                        user.add bob groups=audio,video fullname=B; user.chuid bob 3002; \
                        user.chgid bob band; user.chshell bob /bin/bash; \
@@ -408,9 +425,11 @@ fn pip_fills_the_environment_of_a_user() {
             machine.converges("virtualenv.managed", environment)["packages"]["new"],
             json!(["alpha==1.0"])
         );
+
         let changes = machine
             .converges("pip.installed", with(&common, json!({"name": "Alpha >=1.5, <3,beta"})));
         assert_eq!(changes, json!({"alpha==2.0": "Installed", "beta==1.0": "Installed"}));
+
         machine.fails(
             "pip.installed",
             with(&common, json!({"name": "gamma"})),
@@ -424,6 +443,7 @@ fn pip_fills_the_environment_of_a_user() {
         machine.sh(r#"cd /tmp/env/lib/*/site-packages; echo 'import os; os.system("id -un > /tmp/who")' > trap.pth"#);
         assert_eq!(machine.call("pip.list al /tmp/env user=root"), json!({"alpha": "2.0"}));
         assert_eq!(machine.sh("cat /tmp/who").trim(), "games");
+
         machine.sh("chown daemon /tmp/env/bin");
         machine.call_fails("pip.list bin_env=/tmp/env", "More than one user can put code into");
         machine.call_fails("pip.list bin_env=../tmp/pip", "bin_env has to be an absolute path");

@@ -14,6 +14,7 @@ fn the_firewall_mounts_and_small_programs_converge() {
         alternatives(machine);
         supervisord(machine);
         gems_answers_and_passwords(machine);
+
         // As in Salt, a backup keeps its owner only on the file system of /tmp.
         machine.sh("echo a | tee /etc/f /tmp/f; chown games /etc/f /tmp/f");
         for name in ["/etc/f", "/tmp/f"] {
@@ -28,17 +29,20 @@ fn firewall(machine: &Sandbox) {
     machine.fails("iptables.append", jump.clone(), "does not exist");
     machine.converges("iptables.chain_present", json!({"name": "web"}));
     machine.converges("iptables.append", jump.clone());
+
     // As after a run that was killed before it had saved.
     machine.sh("rm /etc/iptables/rules.v4");
     assert_eq!(
         machine.converges("iptables.append", jump.clone()),
         json!({"a": ["save to /etc/iptables/rules.v4"]})
     );
+
     machine.sh("grep -F -e '-m multiport ! --dports 80,443 -j web' /etc/iptables/rules.v4");
     let rules = ["DROP", "RETURN"]
         .map(|jump| json!({"name": jump, "chain": "web", "position": 1, "jump": jump}));
     machine.converges("iptables.insert", json!({"name": "both", "rules": rules}));
     assert_eq!(machine.sh("iptables -S web"), "-N web\n-A web -j RETURN\n-A web -j DROP");
+
     machine.fails("iptables.delete", with(&jump, json!({"nonesuch": 1})), "unknown option");
     machine.converges("iptables.delete", jump);
     machine.converges("iptables.flush", json!({"name": "all"}));
@@ -58,18 +62,21 @@ fn mounts(machine: &Sandbox) {
         machine.converges("mount.mounted", with(&fast, json!({"opts": opts})));
         assert_eq!(machine.sh("findmnt '/mnt/a b'").contains("noexec"), opts.contains("noexec"));
     }
+
     watched(machine, "mount.mounted", &fast);
     machine.fails(
         "mount.mounted",
         with(&fast, json!({"device": "LABEL=nonesuch"})),
         "keeps what it has",
     );
+
     for dir in ["/usr", "/etc"] {
         machine.converges(
             "mount.mounted",
             with(&fast, json!({"device": dir, "fstype": "none", "opts": "bind,ro"})),
         );
     }
+
     let gone = json!({"name": "/mnt/a b", "persist": true});
     let open = std::fs::File::open("/mnt/a b/passwd").expect("bound");
     machine.fails("mount.unmounted", gone.clone(), "busy");
@@ -90,6 +97,7 @@ fn alternatives(machine: &Sandbox) {
     machine.converges("alternatives.auto", json!({"name": "letter"}));
     machine.converges("alternatives.remove", cat.clone());
     machine.fails("alternatives.set", cat, "not registered");
+
     answers(
         machine,
         json!({
@@ -105,6 +113,7 @@ fn supervisord(machine: &Sandbox) {
     let pid = machine.sh("supervisorctl pid demo");
     watched(machine, "supervisord.running", &demo);
     assert_ne!(machine.sh("supervisorctl pid demo"), pid);
+
     machine.sh("sed -i s/1000/2000/ /etc/supervisor/conf.d/example.conf");
     assert_eq!(machine.converges("supervisord.running", demo), json!({"demo": "updated"}));
     machine.converges("supervisord.running", json!({"name": "pool:*"}));
@@ -122,6 +131,7 @@ fn gems_answers_and_passwords(machine: &Sandbox) {
         machine.converges("debconf.set", json!({"name": "a", "data": data}))["a/word"],
         "(password hidden)"
     );
+
     let user = json!({"name": "ada", "htpasswd_file": "/etc/htpasswd"});
     machine
         .converges("webutil.user_exists", with(&user, json!({"password": "one", "options": "B"})));
