@@ -474,7 +474,7 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
         stop.clone(),
     )
     .await?;
-    let _stop = stop.drop_guard();
+    let thief_server = stop.drop_guard();
 
     // The thief has the lowest id, so it is the first choice as a dealer once all masters hear it.
     let shell = Shell::of(&world)?;
@@ -505,7 +505,7 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
         Ok(())
     })
     .await?;
-    wait_for_key(&world, &[1, 2, 3]).await?;
+
     let thief = &masters[0].name;
     let finding = format!("ERROR certificates of {thief}: it dealt a wrong part of the CA's key");
     shell.says(&format!("{saltern} doctor --no-local"), 1, &[&finding])?;
@@ -519,5 +519,9 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
         0,
         &["dealt by master 1"],
     )?;
-    Ok(())
+
+    // The leader keeps dealing new shares while a reachable voter has none, so the shares on the
+    // disks are stable only after the thief has gone.
+    drop(thief_server);
+    wait_for_key(&world, &[1, 2, 3]).await
 }
