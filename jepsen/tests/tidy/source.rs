@@ -69,7 +69,8 @@ fn collect(root: &Path, dir: &Path, files: &mut Vec<File>) {
 
         let kind = entry.file_type().expect("a file has a type");
         let name = name.to_string_lossy();
-        let own = name != "target" && (!name.starts_with('.') || DOTFOLDERS.contains(&&*name));
+        let is_build_output = dir == root && name == "target";
+        let own = !is_build_output && (!name.starts_with('.') || DOTFOLDERS.contains(&&*name));
         if kind.is_dir() && own {
             collect(root, &path, files);
         } else if kind.is_file() && !path.ends_with(WRITTEN_HERE) {
