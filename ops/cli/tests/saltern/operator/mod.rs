@@ -99,10 +99,10 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
     let reports = a_drill_was_run(world, &dir)?;
     let site = crate::migration::site::Site::new(
         "",
-        "\n-- a.sls\na: lvm.vg_present\n-- b.sls\n-- b.test.yaml\nrender: {}",
+        "\n-- salt/a.sls\na: lvm.vg_present\n-- salt/b.sls\n-- salt/b.test.yaml\nrender: {}",
     );
 
-    let states = site.path().display().to_string();
+    let states = site.path().join("salt").display().to_string();
     let reads: Vec<(&str, Vec<&str>)> = vec![
         ("run", vec!["run", "*", "test.ping"]),
         ("plan", vec!["plan", "*", "absent"]),
