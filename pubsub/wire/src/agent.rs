@@ -1,51 +1,63 @@
-//! What a running minion, an *agent*, says of itself; and how two agents under one key are told
-//! from one that restarted.
+//! The status that an agent (a running minion process) reports to its masters, and the detection of
+//! cloned minions.
 //!
-//! Each agent draws a random number at its start. A master that sees two numbers under one key
-//! tells each agent the other one's, and the agents repeat what they were told. An agent that
-//! repeats a number ran after that number was drawn, however late its message arrives. So two
-//! agents that know each other ran at the same time, and no clock is needed to say so.
+//! Two agents that use the same key may be clones, or just one minion before and after a restart.
+//! To distinguish these cases, each agent draws a random number at start-up. A master that sees two
+//! numbers under one key sends each agent the other agent's number, and the agents include the
+//! numbers that they received in their reports.
+//!
+//! An agent that reports a number was running after that number was drawn, however late the report
+//! arrives. So two agents that report each other's numbers ran at the same time. This proof needs
+//! no clock.
 
 use crate::JobId;
 use crate::value::is_hidden;
 use serde::{Deserialize, Serialize};
 
-/// Numbers of other agents that one agent remembers: the newest ones.
+/// The maximum number of other agents that an agent remembers. The newest are retained.
 const OTHERS_MAX: usize = 8;
 
-/// Longest description of a trouble, in characters: every master holds that of every minion.
+/// The maximum length of each text in an [`AgentReport`], in characters. It is small because every
+/// master holds the report of every minion.
 const TROUBLE_CHARS_MAX: usize = 400;
 
-/// What an agent says of itself when it attaches, and whenever it changes.
+/// The status that an agent (a running minion process) sends to a master when it attaches, and
+/// again after every change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentReport {
-    /// Drawn at its start; the same in all of its sessions.
+    /// The random number that the agent drew at start-up. It is the same in all sessions of that
+    /// agent.
     pub number: u64,
-    /// Numbers of other agents under its key that masters told it of, newest first.
+    /// The numbers of other agents that use the same minion key, as received from masters, newest
+    /// first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<u64>,
-    /// What is wrong with its data directory, as a sentence.
+    /// A sentence that describes a problem with the agent's data directory, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
-    /// Why its kernel refuses the configured `tcp_congestion`, if it does.
+    /// The reason why the minion's kernel rejects the configured `tcp_congestion`, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub congestion_refusal: Option<String>,
-    /// The job that runs states, and the state that it has come to.
+    /// The id of the job that is running Salt states, and the state that the job has reached.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<(JobId, String)>,
-    /// Why it cannot subscribe to the fan-out of this session's master. While this is set, the
-    /// master sends every job and every keepalive through the session.
+    /// The reason why the agent cannot subscribe to the fan-out (the PUB socket) of this session's
+    /// master. While this is set, the master sends every job and every keepalive through the
+    /// session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fanout_error: Option<String>,
 }
 
 impl AgentReport {
-    /// Whether it says nothing.
+    /// Returns whether every field has its default value.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Remembers the number of another agent.
+    /// Records `number` as that of another agent with the same minion key.
+    ///
+    /// Ignores this agent's own number and numbers that are already recorded. Retains only the
+    /// newest [`OTHERS_MAX`] numbers.
     pub fn note_other(&mut self, number: u64) {
         if number != self.number && !self.others.contains(&number) {
             self.others.insert(0, number);
@@ -53,30 +65,36 @@ impl AgentReport {
         }
     }
 
-    /// Whether `other` is another agent of which this one has not been told.
+    /// Returns whether `other` is the report of a different agent whose number this agent has not
+    /// recorded yet.
     pub fn is_unaware_of(&self, other: &Self) -> bool {
         self.number != other.number && !self.others.contains(&other.number)
     }
 
-    /// Whether these are two agents of which each ran after the other one had started.
+    /// Returns whether the two reports prove that two different agents ran at the same time. This
+    /// is the case if each agent has recorded the other's random start-up number.
     pub fn ran_beside(&self, other: &Self) -> bool {
         self.number != other.number
             && self.others.contains(&other.number)
             && other.others.contains(&self.number)
     }
 
-    /// As much of it as a master keeps and shows to operators.
+    /// Returns a copy that is safe for a master to store and to show to operators. The copy has no
+    /// hidden characters, and its texts and its list of other agents are truncated to their limits.
     pub fn bounded(&self) -> Self {
-        let shown = |text: &str| {
-            text.chars().filter(|letter| !is_hidden(*letter)).take(TROUBLE_CHARS_MAX).collect()
+        let sanitize = |text: &str| {
+            text.chars()
+                .filter(|character| !is_hidden(*character))
+                .take(TROUBLE_CHARS_MAX)
+                .collect()
         };
         Self {
             number: self.number,
             others: self.others.iter().copied().take(OTHERS_MAX).collect(),
-            trouble: self.trouble.as_deref().map(shown),
-            congestion_refusal: self.congestion_refusal.as_deref().map(shown),
-            progress: self.progress.as_ref().map(|(jid, text)| (*jid, shown(text))),
-            fanout_error: self.fanout_error.as_deref().map(shown),
+            trouble: self.trouble.as_deref().map(sanitize),
+            congestion_refusal: self.congestion_refusal.as_deref().map(sanitize),
+            progress: self.progress.as_ref().map(|(jid, text)| (*jid, sanitize(text))),
+            fanout_error: self.fanout_error.as_deref().map(sanitize),
         }
     }
 }

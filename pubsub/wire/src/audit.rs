@@ -1,13 +1,14 @@
-//! The audit log: one entry per requested change, each chained to the one before it.
+//! The audit log: one entry per requested change, each chained to the previous entry by a hash.
 //!
 //! ```text
-//!   hash(n) = BLAKE3( number · revision · time · via · actor · role · token · action · target · outcome · hash(n - 1) )
+//!   hash(n) = BLAKE3( number · revision · time · via · actor · role · token
+//!                     · action · target · outcome · hash(n - 1) )
 //! ```
 //!
-//! **Invariants.** The hash covers the length-prefixed fields, not an encoding, so a client that
-//! reads the entries as JSON computes the same hash. Entries expire oldest first; the first one
-//! left still names the hash that it followed. An operator who keeps the newest hash elsewhere can
-//! detect any change before it.
+//! The hash covers the length-prefixed fields, not their encoding, so a client that reads the
+//! entries as JSON computes the same hash. Entries expire oldest first, and the oldest remaining
+//! entry still contains the hash of its predecessor. An operator who stores the newest hash
+//! elsewhere can detect any change to the entries up to that point.
 
 use crate::access::{Role, TokenId};
 use crate::codec::Encoded;
@@ -16,14 +17,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Longest action, target or outcome in an entry, in bytes: words for people, cut where they are
-/// longer.
+/// The maximum length of the action, target or outcome of an audit entry, in bytes. These texts are
+/// meant for people, so longer ones are truncated.
 pub const WORDS_BYTES_MAX: usize = 256;
 
-/// What stands as outcome where the change was made.
+/// The `outcome` of an audit entry whose change succeeded.
 pub const DONE: &str = "done";
 
-/// A link of the chain: 32 bytes, 64 hexadecimal digits in JSON.
+/// The hash of an audit log entry: 32 bytes, written as 64 hexadecimal digits in JSON.
 #[derive(Clone, Copy, Default, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "String", extend("pattern" = "^[0-9a-f]{64}$"))]
 pub struct Link(pub [u8; 32]);
@@ -50,38 +51,39 @@ impl<'de> Deserialize<'de> for Link {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         let mut bytes = [0; 32];
-        let wrong =
+        let invalid =
             |_| serde::de::Error::custom("a link of the audit log is 64 hexadecimal digits");
-        hex::decode_to_slice(&text, &mut bytes).map_err(wrong)?;
+        hex::decode_to_slice(&text, &mut bytes).map_err(invalid)?;
         Ok(Self(bytes))
     }
 }
 
-/// One thing that an actor did, or tried to.
+/// An audit log entry, which records one change that an actor made or attempted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
-    /// Its place, from 1 on, without a gap.
+    /// The sequence number of the entry. Numbers start at 1 and have no gaps.
     pub number: u64,
-    /// The entry of the log that holds it.
+    /// The index of the Raft log entry that wrote this audit entry.
     pub revision: LogIndex,
-    /// When, in the truth's time.
+    /// The cluster time of the action.
     pub time: LogicalTime,
-    /// Who.
+    /// The name of the actor who requested the change.
     pub actor: String,
-    /// With which role.
+    /// The role that the actor had.
     pub role: Role,
-    /// With which token; absent for those for whom a master vouches.
+    /// The id of the token that the actor used. Absent if a master vouched for the actor instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<TokenId>,
-    /// What, e.g. `key.accept`.
+    /// The requested action, such as `key.accept`.
     pub action: String,
-    /// To what, in words.
+    /// A description of the object of the action.
     pub target: String,
-    /// `done`, or why not.
+    /// The result: `done`, or the reason why the change was rejected.
     pub outcome: String,
-    /// The master that took it: what a master did that was broken into came in by it.
+    /// The master that received the request. If a master was compromised, this identifies the
+    /// changes that came in through it.
     pub via: MasterId,
-    /// The hash of the entry before it; zeros before the first.
+    /// The hash of the previous entry. All zeros in the first entry.
     pub previous: Link,
 }
 
@@ -90,7 +92,7 @@ impl Encoded for AuditEntry {
 }
 
 impl AuditEntry {
-    /// Its own hash, which the next entry names.
+    /// Returns the hash of this entry, which the next entry stores in `previous`.
     pub fn hash(&self) -> Link {
         let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 audit entry");
         for number in [self.number, self.revision.0, self.time.unix_micros(), self.via.0] {
@@ -98,11 +100,11 @@ impl AuditEntry {
         }
 
         let token = self.token.map(|token| token.to_string()).unwrap_or_default();
-        for words in
+        for field in
             [&self.actor, self.role.as_str(), &token, &self.action, &self.target, &self.outcome]
         {
-            hasher.update(&(words.len() as u64).to_be_bytes());
-            hasher.update(words.as_bytes());
+            hasher.update(&(field.len() as u64).to_be_bytes());
+            hasher.update(field.as_bytes());
         }
 
         hasher.update(&self.previous.0);
@@ -110,12 +112,12 @@ impl AuditEntry {
     }
 }
 
-/// Where the log of audits begins and ends.
+/// The range of entries in the audit log, and the hash of the newest entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditHead {
-    /// The oldest entry that is left; above `last` if none is.
+    /// The number of the oldest retained entry. Greater than `last` if the audit log is empty.
     pub first: u64,
-    /// The newest entry; 0 before the first.
+    /// The number of the newest entry, or 0 if no entry has been written yet.
     pub last: u64,
     /// The hash of the newest entry.
     pub hash: Link,
@@ -125,7 +127,7 @@ impl Encoded for AuditHead {
     const KIND: u8 = 84;
 }
 
-/// What is wrong with a chain.
+/// An inconsistency found while verifying the hash chain of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChainError {
     /// An entry is missing.
@@ -134,41 +136,47 @@ pub enum ChainError {
          what stood between them was taken out"
     )]
     Gap {
-        /// The last one that was in order.
+        /// The number of the last entry before the gap.
         after: u64,
-        /// What followed it.
+        /// The number of the first entry after the gap.
         found: u64,
     },
-    /// An entry was changed.
+    /// An entry does not contain the hash of its predecessor, so one of the two was modified.
     #[error(
         "entry {number} of the audit log does not follow the one before it: \
          one of the two was changed after it was written"
     )]
     Broken {
-        /// The later of the two.
+        /// The number of the later of the two entries.
         number: u64,
     },
-    /// The newest entry is not what the head says.
+    /// The newest entry does not have the number and hash recorded in the [`AuditHead`].
     #[error(
         "the audit log ends with entry {found}, and its head says {last} with another hash: \
          its end was changed or cut off"
     )]
     Head {
-        /// The last one there is.
+        /// The number of the last entry that was verified, or 0 if there was none.
         found: u64,
-        /// What the head says.
+        /// The number of the newest entry according to the [`AuditHead`].
         last: u64,
     },
 }
 
-/// Holds entries, oldest first, against each other as they come.
+/// A verifier for the hash chain of the audit log. Push the entries oldest first, then call
+/// [`Self::finish`].
 #[derive(Debug, Clone, Default)]
 pub struct Chain {
+    /// The number and hash of the entry that was pushed last.
     last: Option<(u64, Link)>,
 }
 
 impl Chain {
-    /// Takes the next entry in.
+    /// Checks that `entry` directly follows the previously pushed audit entry. The first entry is
+    /// accepted unchecked.
+    ///
+    /// Fails with `Gap` if the numbers are not consecutive, and with `Broken` if `entry.previous`
+    /// is not the hash of the previous entry.
     pub fn push(&mut self, entry: &AuditEntry) -> Result<(), ChainError> {
         if let Some((after, hash)) = self.last {
             if entry.number != after + 1 {
@@ -183,7 +191,11 @@ impl Chain {
         Ok(())
     }
 
-    /// Holds the last one against the head.
+    /// Checks that the last pushed entry is the newest entry of the audit log, as recorded in
+    /// `head`.
+    ///
+    /// Fails with [`ChainError::Head`] if its number or hash differs, or if no entry was pushed
+    /// although the audit log is not empty.
     pub fn finish(&self, head: &AuditHead) -> Result<(), ChainError> {
         match self.last {
             None if head.first > head.last => Ok(()),
@@ -196,19 +208,20 @@ impl Chain {
     }
 }
 
-/// The first `WORDS_BYTES_MAX` bytes of `words`, whole characters only.
-pub fn words(words: &str) -> String {
-    let end = (0..=words.len().min(WORDS_BYTES_MAX))
+/// Truncates `text` to at most [`AUDIT_TEXT_BYTES_MAX`] bytes, at a character boundary.
+pub fn words(text: &str) -> String {
+    let end = (0..=text.len().min(WORDS_BYTES_MAX))
         .rev()
-        .find(|end| words.is_char_boundary(*end))
+        .find(|end| text.is_char_boundary(*end))
         .unwrap_or(0);
-    words.get(..end).unwrap_or_default().to_owned()
+    text.get(..end).unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Builds a valid audit log of `length` entries, and returns the entries and the head.
     fn chain(length: u64) -> (Vec<AuditEntry>, AuditHead) {
         let mut entries = Vec::new();
         let mut previous = Link::default();
@@ -246,12 +259,16 @@ mod tests {
         assert_eq!(verify(&entries, &head), Ok(()));
         assert_eq!(verify(&entries[2..], &head), Ok(()), "the oldest have ended");
 
+        // The chain is still valid after a round trip through JSON.
         let json = serde_json::to_string(&entries).expect("JSON");
         assert_eq!(verify(&serde_json::from_str::<Vec<_>>(&json).expect("JSON"), &head), Ok(()));
+
+        // Modify a field of an entry.
         let mut changed = entries.clone();
         changed[1].target = "db-1".into();
         assert_eq!(verify(&changed, &head), Err(ChainError::Broken { number: 3 }));
 
+        // Move a character from one field to another.
         let mut moved = entries.clone();
         (moved[1].actor, moved[1].action) = ("annk".into(), "ey.accept".into());
         assert_eq!(
@@ -260,14 +277,18 @@ mod tests {
             "where a field ends counts"
         );
 
+        // Remove an entry from the middle, then from the end.
         let mut short = entries.clone();
         short.remove(2);
         assert_eq!(verify(&short, &head), Err(ChainError::Gap { after: 2, found: 4 }));
         assert_eq!(verify(&entries[..4], &head), Err(ChainError::Head { found: 4, last: 5 }));
 
+        // Only the head can reveal a change to the newest entry.
         let mut last = entries;
         last[4].outcome = "denied".into();
         assert_eq!(verify(&last, &head), Err(ChainError::Head { found: 5, last: 5 }));
+
+        // An empty audit log is valid.
         assert_eq!(verify(&[], &AuditHead { first: 1, last: 0, hash: Link::default() }), Ok(()));
     }
 

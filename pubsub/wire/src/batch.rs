@@ -1,13 +1,16 @@
-//! Batch jobs: a job that goes to a limited number of minions at a time.
+//! Batch jobs, which run on a limited number of minions at a time.
 //!
-//! The batch's options are part of the job's record. The job that minions see says only that it is
-//! batched. A minion is offered the job when its turn has come, and starts it when the cluster has
-//! confirmed its slot ([`SlotVerdict`]). The turns are replicated, so no master and no operator's
-//! terminal has to live until the end.
+//! The batch options are part of the job's record. The job that minions receive only has a flag
+//! that marks it as batched. A minion is offered the job when a slot is free for it, and starts the
+//! job once the cluster has confirmed that slot ([`SlotVerdict`]). The slots are replicated, so the
+//! batch does not depend on any one master or on the operator's terminal staying alive.
+//!
+//! Each minion goes through the following stages. A slot becomes free again `wait_ms` after its
+//! minion has finished.
 //!
 //! ```text
-//!   held ──(a place is free)──▶ waiting ──▶ accepted ──▶ returned …      the turn ends, and `wait` later its place is free
-//!     │                            └──(not accepted within the turn)──▶ expired
+//!   held ──(a slot is free)──▶ waiting ──▶ accepted ──▶ returned …
+//!     │                           └──(not accepted within the slot timeout)──▶ expired
 //!     ├──(failhard, a minion failed)──▶ skipped
 //!     └──(job kill)──▶ killed
 //! ```
@@ -19,43 +22,51 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// Longest pause behind a turn, in milliseconds: a day.
+/// The maximum time that a batch slot may stay empty after its minion has finished, in milliseconds
+/// (one day).
 pub const WAIT_MS_MAX: u64 = 24 * 3600 * 1000;
 
-/// How long a batch job may take from its first turn to its last, in milliseconds: a week, as long
-/// as any job may wait for a minion. Who was not offered it by then is expired.
+/// The maximum duration of a batch job from its first offer to its last, in milliseconds.
+///
+/// This is one week, the longest that any job may wait for a minion. The job expires for minions
+/// that have not been offered it by then.
 pub const WHOLE_MS: u64 = 7 * 24 * 3600 * 1000;
 
-/// The last part of a turn, in milliseconds, in which the job is no longer offered.
+/// The margin at the end of a batch slot's timeout during which the job is no longer offered to the
+/// minion, in milliseconds.
 ///
 /// It gives a minion that got its offer in time the chance to claim its slot, even across an
 /// election. A later claim is denied, so the batch's size does not depend on this margin.
 pub const TURN_CLOSES_MS: u64 = 10_000;
 
-/// All of something, in hundredths of a percent.
+/// 100 %, in hundredths of a percent.
 const WHOLE: u32 = 100 * 100;
 
-/// How many minions may have the job at one time: a number, or a part of all that it is for.
+/// The number of minions that may run a batch job at the same time, either as a count or as a
+/// percentage of the targeted minions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, JsonSchema)]
 #[schemars(with = "String", extend("pattern" = "^[0-9.]+%?$"))]
 pub enum BatchSize {
-    /// So many, at least 1.
+    /// A fixed number of minions, at least 1.
     Minions(u32),
-    /// A part, in hundredths of a percent: 1 to 10,000.
+    /// A share of the targeted minions, in hundredths of a percent (1 to 10,000).
     Share(u32),
 }
 
 impl BatchSize {
-    /// How many that are of `all`: rounded down, so that it is never more than was allowed, but at
-    /// least 1.
-    pub fn of(self, all: u64) -> u64 {
+    /// Returns the number of slots for a batch job that targets `minion_count` minions.
+    ///
+    /// A percentage is rounded down so that it is not exceeded, but the result is at least 1.
+    pub fn of(self, minion_count: u64) -> u64 {
         match self {
             Self::Minions(number) => u64::from(number).max(1),
-            Self::Share(share) => (all.saturating_mul(share.into()) / u64::from(WHOLE)).max(1),
+            Self::Share(share) => {
+                (minion_count.saturating_mul(share.into()) / u64::from(WHOLE)).max(1)
+            }
         }
     }
 
-    /// Whether it lies within its bounds.
+    /// Returns whether the size is at least one minion, or a percentage from 0.01 % to 100 %.
     pub fn is_valid(self) -> bool {
         match self {
             Self::Minions(number) => number > 0,
@@ -64,7 +75,8 @@ impl BatchSize {
     }
 }
 
-/// Why a text is no batch size.
+/// The error for a string that is not a valid batch size. It holds the first 40 characters of the
+/// string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is no size of a batch: write a number of minions, \
@@ -76,30 +88,31 @@ impl FromStr for BatchSize {
     type Err = BatchSizeError;
 
     fn from_str(text: &str) -> Result<Self, BatchSizeError> {
-        let wrong = || BatchSizeError(text.chars().take(40).collect());
-        let digits =
+        let invalid = || BatchSizeError(text.chars().take(40).collect());
+        let is_digits =
             |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let size = match text.strip_suffix('%') {
-            None if digits(text) => Self::Minions(text.parse().map_err(|_| wrong())?),
-            None => return Err(wrong()),
+            None if is_digits(text) => Self::Minions(text.parse().map_err(|_| invalid())?),
+            None => return Err(invalid()),
             Some(percent) => {
-                let (whole, part) = percent.split_once('.').unwrap_or((percent, "0"));
-                if !digits(whole) || !digits(part) || part.len() > 2 {
-                    return Err(wrong());
+                // A percentage has at most two decimals, and is stored in hundredths.
+                let (whole, fraction) = percent.split_once('.').unwrap_or((percent, "0"));
+                if !is_digits(whole) || !is_digits(fraction) || fraction.len() > 2 {
+                    return Err(invalid());
                 }
 
-                let hundredths: u32 = format!("{part:0<2}").parse().map_err(|_| wrong())?;
-                let whole: u32 = whole.parse().map_err(|_| wrong())?;
+                let hundredths: u32 = format!("{fraction:0<2}").parse().map_err(|_| invalid())?;
+                let whole: u32 = whole.parse().map_err(|_| invalid())?;
                 Self::Share(
                     whole
                         .checked_mul(100)
                         .and_then(|whole| whole.checked_add(hundredths))
-                        .ok_or_else(wrong)?,
+                        .ok_or_else(invalid)?,
                 )
             }
         };
 
-        if size.is_valid() { Ok(size) } else { Err(wrong()) }
+        if size.is_valid() { Ok(size) } else { Err(invalid()) }
     }
 }
 
@@ -128,55 +141,58 @@ impl<'de> Deserialize<'de> for BatchSize {
     }
 }
 
-/// How a submission asks for it.
+/// The batch options of a job submission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Batch {
-    /// How many minions may have the job at one time.
+    /// The number of minions that may run the job at the same time.
     pub size: BatchSize,
-    /// How long a place stays empty behind a minion that is settled, in milliseconds; at most
-    /// [`WAIT_MS_MAX`].
+    /// The time that a slot stays empty after its minion has finished, in milliseconds. At most one
+    /// day ([`WAIT_MS_MAX`]).
     #[serde(default)]
     pub wait_ms: u64,
-    /// Whether the job ends at the first minion that fails.
+    /// Whether the batch stops as soon as one minion fails.
     #[serde(default)]
     pub failhard: bool,
 }
 
-/// How a job goes round.
+/// The rules by which a batch job is handed out to its minions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchPolicy {
-    /// How many minions may have it at one time.
+    /// The number of minions that may run the job at the same time.
     pub size: BatchSize,
-    /// How long a place stays empty behind a turn, in milliseconds; at most [`WAIT_MS_MAX`].
+    /// The time that a slot stays empty after its minion has finished, in milliseconds. At most one
+    /// day ([`WAIT_MS_MAX`]).
     #[serde(default)]
     pub wait_ms: u64,
-    /// Whether it ends at the first minion that fails.
+    /// Whether the batch stops as soon as one minion fails.
     #[serde(default)]
     pub failhard: bool,
-    /// How long the place of a minion whose turn has come is kept until it accepts, in
-    /// milliseconds, at least 1. It is offered the job for [`TURN_CLOSES_MS`] less.
+    /// The time that a slot stays reserved for a minion that has not accepted the job yet, in
+    /// milliseconds (at least 1). The job is no longer offered during the last 10 seconds
+    /// ([`OFFER_CUTOFF_MS`]).
     #[serde(rename = "turn_ms")]
     pub slot_timeout_ms: u64,
 }
 
-/// Why a job goes to no more minions.
+/// The reason why a job is not offered to any more minions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EndReason {
-    /// A minion failed, and the job was to end there.
+    /// A minion failed, and the job has `failhard` set.
     Failhard,
-    /// An operator ended it.
+    /// An operator killed the job.
     Killed,
 }
 
-/// What an operator or the job's own rule has decided since it was opened.
+/// The status of a job: whether it has been paused or stopped, by an operator or by its own batch
+/// rules.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobStatus {
-    /// No minion's turn comes while this holds.
+    /// Whether the job is paused. No further minion gets a slot while it is.
     #[serde(default)]
     pub paused: bool,
-    /// No minion's turn comes any more.
+    /// The reason why the job was stopped, if it was. No further minion will get a slot.
     #[serde(default)]
     #[serde(rename = "ending")]
     pub end_reason: Option<EndReason>,
@@ -195,21 +211,23 @@ pub enum SlotVerdict {
     Denied,
 }
 
-/// Where a batch job stands.
+/// The options and the current progress of a batch job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchView {
-    /// What was asked for.
+    /// The batch options that the job was submitted with.
     #[serde(flatten)]
     pub policy: BatchPolicy,
-    /// How many minions may have it at one time: `size` of those that it is for.
+    /// The number of minions that may run the job at the same time: `size` applied to the number of
+    /// targeted minions.
     pub slots: u32,
-    /// Whose turn has not come.
+    /// The number of minions that are still waiting for a slot.
     pub held: u32,
-    /// Whose turn it is: offered, accepted or running.
+    /// The number of minions that have a slot: they have been offered the job, have accepted it or
+    /// are running it.
     pub running: u32,
-    /// Places that stay empty for a while, as `wait_ms` says.
+    /// The number of slots that are staying empty for `wait_ms` after their minion finished.
     pub cooling_down: u32,
-    /// What was decided since.
+    /// Whether the job has been paused or stopped.
     #[serde(flatten)]
     pub status: JobStatus,
 }
@@ -220,6 +238,7 @@ mod tests {
 
     #[test]
     fn sizes_are_written_as_salts() {
+        // Valid sizes survive a round trip through text and through JSON.
         for (text, size) in [
             ("1", BatchSize::Minions(1)),
             ("250", BatchSize::Minions(250)),
@@ -234,6 +253,7 @@ mod tests {
             assert_eq!(serde_json::from_value::<BatchSize>(json).expect("the same"), size);
         }
 
+        // The error for an invalid size quotes the input and gives an example.
         for text in [
             "",
             "0",
@@ -249,14 +269,14 @@ mod tests {
             "ten",
             "99999999999",
         ] {
-            let refused = text.parse::<BatchSize>().expect_err(text).to_string();
-            assert!(refused.contains(&format!("{text:?}")) && refused.contains("10%"), "{refused}");
+            let message = text.parse::<BatchSize>().expect_err(text).to_string();
+            assert!(message.contains(&format!("{text:?}")) && message.contains("10%"), "{message}");
         }
     }
 
     #[test]
     fn a_part_is_never_more_than_it_says_and_never_zero() {
-        for (text, all, expect) in [
+        for (text, all, expected) in [
             ("10%", 300, 30),
             ("10%", 309, 30),
             ("10%", 9, 1),
@@ -266,7 +286,7 @@ mod tests {
         ] {
             assert_eq!(
                 text.parse::<BatchSize>().expect("a size").of(all),
-                expect,
+                expected,
                 "{text} of {all}"
             );
         }

@@ -1,28 +1,31 @@
-//! How a value becomes bytes: one version byte, one kind byte, then MessagePack with named fields.
+//! The binary encoding of messages and records: a version byte, a kind byte, then MessagePack with
+//! named fields.
 //!
-//! Named fields make rolling upgrades possible: a reader skips fields it does not know and fills
-//! absent ones from their serde defaults. The version rises only when that is not enough; the kind
-//! keeps a record of one sort from ever being read as another.
+//! Named fields make rolling upgrades possible. A reader skips unknown fields and fills in missing
+//! fields from their serde defaults. The version is raised only when that is not enough. The kind
+//! byte prevents a record of one type from being decoded as another type.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A value with a place in the format. `KIND` is explicit, append-only and unique; `VERSION` is the
-/// one that is written.
+/// A message or record type that [`encode`] and [`decode`] support. Its encoding begins with a
+/// version byte and a kind byte.
 pub trait Encoded: Serialize + DeserializeOwned {
-    /// The second byte of every encoding.
+    /// The second byte of the encoding, which identifies the type. Each type has a unique,
+    /// explicitly assigned value. Values may be added, but never changed or reused.
     const KIND: u8;
-    /// The first byte of every encoding, and the newest that this build reads.
+    /// The format version, which is written as the first byte of the encoding. It is also the
+    /// newest version that this build can read.
     const VERSION: u8 = 1;
 }
 
-/// Why bytes are not the wanted value.
+/// The reason why bytes could not be decoded as the requested type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// Fewer than two bytes.
+    /// The input is shorter than the two-byte header.
     #[error("the record ends before its header")]
     Short,
-    /// Written by a newer build.
+    /// The record has a newer format version than this build can read.
     #[error(
         "the record has format version {found}, this build reads up to {known}: \
          upgrade this machine"
@@ -33,41 +36,44 @@ pub enum CodecError {
         /// The newest version that this build reads.
         known: u8,
     },
-    /// A record of another sort.
+    /// The kind byte belongs to a different type.
     #[error("the record is of kind {found}, expected kind {expected}")]
     Kind {
         /// The kind byte that was read.
         found: u8,
-        /// The kind byte of the wanted type.
+        /// The kind byte of the requested type.
         expected: u8,
     },
-    /// The body does not parse.
+    /// The MessagePack body is malformed.
     #[error("the record of kind {kind} is malformed: {cause}")]
     Body {
         /// The kind byte.
         kind: u8,
-        /// What the parser found.
+        /// The parser's error message.
         cause: String,
     },
-    /// Longer than the limit for its place.
+    /// The input is longer than the limit passed to [`decode_bounded`].
     #[error("the record has {len} bytes, the limit is {max}")]
     Large {
-        /// Length found, in bytes.
+        /// The length of the input, in bytes.
         len: usize,
         /// The limit, in bytes.
         max: usize,
     },
 }
 
-/// Encodes `value` with its header.
+/// Encodes `value` as a version byte, a kind byte and a MessagePack body.
 ///
-/// Panics only if `value` cannot be represented at all, which no type of this crate allows.
+/// Panics if `value` cannot be represented in MessagePack, which is impossible for the types of
+/// this crate.
 pub fn encode<T: Encoded>(value: &T) -> Vec<u8> {
     encode_as::<T>(value)
 }
 
-/// Encodes what reads back as a `T`: a borrowed form of it, for values too large to be copied
-/// first.
+/// Encodes `value` with the version and kind bytes of `T`, so that it can be decoded as a `T`.
+///
+/// `value` must serialize exactly like a `T`. Use this with a borrowed form of `T` to avoid copying
+/// a large value.
 pub fn encode_as<T: Encoded>(value: &impl Serialize) -> Vec<u8> {
     let mut out = Vec::with_capacity(128);
     out.push(T::VERSION);
@@ -81,7 +87,10 @@ pub fn encode_as<T: Encoded>(value: &impl Serialize) -> Vec<u8> {
     out
 }
 
-/// Decodes what [`encode`] wrote. The caller has bounded `bytes` already.
+/// Decodes bytes written by [`encode`]. The caller must already have limited the length of `bytes`.
+///
+/// Fails if the header is incomplete, the format version is too new, the kind byte is not that of
+/// `T`, or the body is malformed or nested too deeply.
 pub fn decode<T: Encoded>(bytes: &[u8]) -> Result<T, CodecError> {
     let [version, kind, body @ ..] = bytes else { return Err(CodecError::Short) };
     if *version > T::VERSION {
@@ -98,7 +107,11 @@ pub fn decode<T: Encoded>(bytes: &[u8]) -> Result<T, CodecError> {
     Ok(value)
 }
 
-/// [`decode`] with a bound on the length, for bytes that come straight from a socket.
+/// Decodes like [`decode`], but first checks the length. Use this for bytes that come straight from
+/// a socket.
+///
+/// Fails with `Large` if `bytes` is longer than `max` bytes, and otherwise whenever [`decode`]
+/// fails.
 pub fn decode_bounded<T: Encoded>(bytes: &[u8], max: usize) -> Result<T, CodecError> {
     if bytes.len() > max {
         return Err(CodecError::Large { len: bytes.len(), max });

@@ -1,11 +1,11 @@
-//! How a new minion gets its key accepted without an operator: it proves that it knows a secret.
+//! Enrolment: a new minion gets its key accepted without an operator by proving that it knows a
+//! secret.
 //!
-//! ```text
-//!   an enrolment token, or a grain with its value ─▶ an ed25519 key ─▶ signs the minion's id and public key
-//! ```
+//! The secret is an enrolment token, or the name and value of a grain. The minion derives an
+//! ed25519 key pair from the secret, and uses it to sign its own id and public key.
 //!
-//! **Invariants.** The secret never travels, and the truth holds its public key only. A proof is
-//! good for one id and one key.
+//! The secret itself is never transmitted, and the replicated state holds only the public key
+//! derived from it. A proof is valid for one minion id and one minion key only.
 
 use crate::access::TokenId;
 use crate::crypto::{Identity, PublicKey, Signature};
@@ -14,103 +14,114 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Most proofs that a minion shows in one session: a token and a few grains. Each is a guess.
+/// The maximum number of enrolment proofs that a minion may present in one session. It allows for a
+/// token and a few grains, and is small because each proof is a guess at a secret.
 pub const PROOFS_MAX: usize = 8;
 
-/// Most secrets of one request: they fit a log entry many times over.
+/// The maximum number of secrets in one [`EnrolmentRequest`]. This many fit into a Raft log entry
+/// with plenty of space to spare.
 pub const SECRETS_PER_REQUEST_MAX: usize = 1000;
 
 const TOKEN_PREFIX: &str = "sle_";
 
+/// The domain separation string for the signatures in enrolment proofs.
 const CONTEXT: &str = "saltern enrolment";
 
-/// What lets a minion in. Never shown by `Debug`.
+/// A secret that gets a new minion's key accepted without an operator: an enrolment token, or the
+/// name and value of a grain. `Debug` does not print it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
-/// That a minion knows a secret.
+/// A signature that proves that a minion knows an enrolment secret, without revealing the secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proof {
-    /// Which one.
+    /// The id of the secret.
     pub id: TokenId,
     signature: Signature,
 }
 
-/// Asks that some secrets let minions in.
+/// A request to register enrolment secrets. A minion that proves it knows one of them has its key
+/// accepted automatically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EnrolmentRequest {
-    /// The public keys of the secrets. One that is known gets the new terms.
+    /// The public keys derived from the secrets. If a secret is already registered, its conditions
+    /// are replaced by those of this request.
     pub keys: Vec<PublicKey>,
-    /// The grain whose values they are; absent for tokens.
+    /// The name of the grain whose values are the secrets. Absent if the secrets are tokens.
     #[serde(default)]
     pub grain: Option<String>,
-    /// A glob of the ids that they let in.
+    /// A glob that the id of an enrolling minion must match.
     pub minions: String,
-    /// How many minions each lets in; any number if absent.
+    /// The number of minions that may enrol with each secret. Unlimited if absent.
     #[serde(default)]
     pub uses: Option<u32>,
-    /// How long they are good for, in milliseconds; until they are revoked if absent.
+    /// The lifetime of the secrets, in milliseconds. If absent, they are valid until revoked.
     #[serde(default)]
     pub ttl_ms: Option<u64>,
 }
 
-/// One token or value of a grain, as the truth holds it.
+/// A registered enrolment secret (a token or a grain value), which gets new minions accepted
+/// automatically. The cluster stores only the public key derived from the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Enrolment {
-    /// Its name: the beginning of its key.
+    /// The id of the secret, which is the first 8 bytes of `key`.
     pub id: TokenId,
-    /// What checks proofs of it.
+    /// The public key that verifies a minion's proof that it knows the secret.
     pub key: PublicKey,
-    /// The grain; absent for a token.
+    /// The name of the grain whose value is the secret. Absent if the secret is a token.
     pub grain: Option<String>,
-    /// A glob of the ids that it lets in.
+    /// A glob that the id of an enrolling minion must match.
     pub minions: String,
-    /// How many more minions it lets in; any number if absent.
+    /// The number of minions that may still enrol with this secret. Unlimited if absent.
     pub uses: Option<u32>,
-    /// When it ends.
+    /// The cluster time at which the secret expires. Absent if it never expires.
     pub expires: Option<LogicalTime>,
 }
 
-/// A change of the truth that concerns enrolment.
+/// A Raft command that registers, revokes or uses an enrolment secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EnrolmentCommand {
-    /// Lets secrets enrol minions.
+    /// Registers secrets with which minions may enrol.
     Allow(EnrolmentRequest),
-    /// Ends one at once.
+    /// Revokes the secret with this id immediately.
     Revoke(TokenId),
-    /// Accepts the pending key of this minion, if the proof is good for it.
+    /// Accepts the pending key of this minion, if the proof is valid for the minion's id and key.
     Redeem(MinionId, Proof),
 }
 
 impl Secret {
-    /// A new token, from unpredictable bytes.
+    /// Creates an enrolment token from `random`, which must be unpredictable.
     pub fn from_random(random: [u8; 32]) -> Self {
         Self(format!("{TOKEN_PREFIX}{}", hex::encode(random)))
     }
 
-    /// The token with this text, if it is one.
+    /// Parses an enrolment token. Returns `None` unless the trimmed text is `sle_` followed by 64
+    /// hexadecimal digits.
     pub fn of_token(text: &str) -> Option<Self> {
         let bytes = hex::decode(text.trim().strip_prefix(TOKEN_PREFIX)?).ok()?;
         bytes.try_into().ok().map(Self::from_random)
     }
 
-    /// One value of a grain.
+    /// Creates the enrolment secret for the grain `name` with the given `value`. The value is
+    /// trimmed.
     pub fn of_grain(name: &str, value: &str) -> Self {
         Self(format!("{name}\0{}", value.trim()))
     }
 
-    /// The text of a token, which its owner keeps.
+    /// Returns the secret as text. For a token, this is the string that the operator must store.
     pub fn text(&self) -> &str {
         &self.0
     }
 
-    /// What the truth holds of it.
+    /// Returns the public key derived from the secret. This is all that the cluster stores of the
+    /// secret.
     pub fn public_key(&self) -> PublicKey {
         self.identity().public_key()
     }
 
-    /// Proves it for the minion with this id and key.
+    /// Creates a proof of knowing this secret. The proof is valid only for the minion with the id
+    /// `minion` and the public key `key`.
     pub fn prove(&self, minion: &MinionId, key: &PublicKey) -> Proof {
         Proof {
             id: id_of(&self.public_key()),
@@ -118,6 +129,7 @@ impl Secret {
         }
     }
 
+    /// Derives the ed25519 signing key from the secret.
     fn identity(&self) -> Identity {
         Identity::from_seed(blake3::derive_key("saltern 2026 enrolment", self.0.as_bytes()))
     }
@@ -130,7 +142,10 @@ impl fmt::Debug for Secret {
 }
 
 impl Enrolment {
-    /// Whether `proof` lets the minion with this id and key in at `time`.
+    /// Returns whether `proof` allows the minion with this id and key to enrol at `time`.
+    ///
+    /// The secret must not have expired, its glob must match the minion id, and the signature must
+    /// be valid. The number of remaining uses is not checked here.
     pub fn admits(
         &self,
         minion: &MinionId,
@@ -144,11 +159,13 @@ impl Enrolment {
     }
 }
 
-/// The name of the secret with this public key.
+/// Returns the id of the enrolment secret with this public key, which is the first 8 bytes of the
+/// key.
 pub fn id_of(key: &PublicKey) -> TokenId {
     TokenId(std::array::from_fn(|at| key.0[at]))
 }
 
+/// Returns the bytes that an enrolment proof signs: the minion's public key followed by its id.
 fn claim(minion: &MinionId, key: &PublicKey) -> Vec<u8> {
     [&key.0, minion.as_str().as_bytes()].concat()
 }

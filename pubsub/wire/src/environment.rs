@@ -1,5 +1,7 @@
-//! Environments as the truth holds them: their usable revisions, and the sources that each was made
-//! of. No file content.
+//! The replicated records of Salt environments.
+//!
+//! Each record lists the usable revisions of an environment (git commits that hold all of its
+//! files) and the sources that each revision was built from. The records contain no file content.
 
 use crate::files::{Environment, ObjectId, TreeKind};
 use crate::{LogicalTime, MasterId};
@@ -7,93 +9,97 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The newest revisions of an environment that stay usable, beside those that open work names.
+/// The number of recent revisions of an environment that stay usable. Older revisions stay usable
+/// only while unfinished work, such as an open job, refers to them.
 pub const REVISIONS_KEPT: usize = 20;
 
-/// Most environments of one tree: all stand in memory, and a job names the revision of each.
+/// The maximum number of environments in the state tree or in the pillar tree. It is limited
+/// because all are held in memory, and a job records a revision for each.
 pub const ENVIRONMENTS_MAX: usize = 256;
 
-/// Most sources of an environment: each of its revisions lists them.
+/// The maximum number of file sources of an environment. It is limited because every revision lists
+/// them all.
 pub const SOURCES_MAX: usize = 128;
 
-/// Longest name of a source, in bytes.
+/// The maximum length of the name of a file source, in bytes.
 pub const SOURCE_NAME_BYTES_MAX: usize = 512;
 
-/// An environment of one tree.
+/// A Salt environment of the state tree or the pillar tree, with its usable revisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EnvironmentRecord {
-    /// Files or pillar.
+    /// The tree that the environment belongs to: files or pillar.
     pub tree: TreeKind,
-    /// Its name.
+    /// The name of the environment.
     pub name: Environment,
-    /// The revision that new jobs get.
+    /// The revision that new jobs use.
     pub current: FileRevision,
     /// The earlier revisions that are still usable, newest first.
     pub earlier: Vec<FileRevision>,
 }
 
 impl EnvironmentRecord {
-    /// Every usable revision, newest first.
+    /// Returns all usable revisions of the environment, newest first.
     pub fn revisions(&self) -> impl Iterator<Item = &FileRevision> {
         std::iter::once(&self.current).chain(&self.earlier)
     }
 }
 
-/// One revision of an environment.
+/// A revision of an environment: a git commit that holds all of the environment's files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FileRevision {
-    /// Its id. The same files give the same id, so it may occur more than once.
+    /// The commit id. Identical files give the same id, so several revisions may share it.
     pub commit: ObjectId,
-    /// The index of the log entry that made it current.
+    /// The index of the Raft log entry that made this revision current.
     pub version: u64,
-    /// When that was.
+    /// The cluster time at which this revision became current.
     pub time: LogicalTime,
-    /// The operator who pushed it, or the master that noticed a change.
+    /// The operator who pushed the revision, or the master that detected the change.
     pub by: String,
-    /// What changed, in one line.
+    /// A one-line summary of the change.
     pub subject: String,
-    /// Whether it rewrote the history of a source.
+    /// Whether the change rewrote the history of a source, as a force push does.
     pub forced: bool,
-    /// What it is the overlay of; the first source that has a file wins.
+    /// The sources that were merged into this revision. If several contain the same file, the first
+    /// source wins.
     pub sources: Vec<Source>,
 }
 
-/// Where files of an environment come from.
+/// A source of an environment's files, such as a pushed branch, a directory or a git remote.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Source {
-    /// How they arrive.
+    /// The way in which the files reach the cluster.
     pub kind: SourceKind,
-    /// The branch, directory or remote.
+    /// The name of the branch, directory or remote.
     pub name: String,
-    /// Its place in the overlay: lower ranks win.
+    /// The priority of the source. If several sources contain the same file, the lowest rank wins.
     pub rank: u32,
-    /// Its files, as a commit of the shape of a revision.
+    /// The id of a commit that holds only this source's files, in the same layout as a revision.
     pub layer: ObjectId,
-    /// The commit of the operator's own repository, if it has one.
+    /// The commit in the operator's own git repository, if the source has one.
     pub commit: Option<ObjectId>,
-    /// The name of the master that watches it, if it is a watched directory.
+    /// The name of the master that watches the source, if the source is a watched directory.
     pub master: Option<String>,
 }
 
-/// How the files of a source arrive.
+/// The way in which the files of a source reach the cluster.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum SourceKind {
-    /// By `git push`.
+    /// Pushed with `git push`.
     Push,
-    /// By `saltern files push`.
+    /// Uploaded with `saltern files push`.
     #[serde(alias = "folder")]
     Directory,
-    /// From `file_roots` or `pillar_roots`.
+    /// Read from `file_roots` or `pillar_roots`.
     Roots,
-    /// From `gitfs_remotes` or `git_pillar`.
+    /// Fetched from `gitfs_remotes` or `git_pillar`.
     Remote,
 }
 
 impl SourceKind {
-    /// Its name in the API.
+    /// Returns the name of this kind of source as the API spells it.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Push => "push",
@@ -103,72 +109,78 @@ impl SourceKind {
         }
     }
 
-    /// Whether `master.yaml` names such a source, as it does every source in Salt.
+    /// Returns whether sources of this kind are configured in `master.yaml` (like all sources in
+    /// Salt) rather than pushed.
     pub fn is_configured(self) -> bool {
         matches!(self, Self::Roots | Self::Remote)
     }
 }
 
-/// A new current revision for an environment.
+/// A proposal to make a new revision (a commit with all files) the current revision of an
+/// environment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Advance {
-    /// Files or pillar.
+    /// The tree that the environment belongs to: files or pillar.
     pub tree: TreeKind,
-    /// Which environment.
+    /// The environment to update.
     pub environment: Environment,
-    /// [`FileRevision::version`] of the revision that it follows; `None` creates the environment.
+    /// The [`FileRevision::version`] of the revision to replace, or `None` to create the
+    /// environment.
     pub previous: Option<u64>,
-    /// The revision.
+    /// The commit id of the new revision.
     pub commit: ObjectId,
-    /// All of its sources, in the order of the overlay.
+    /// All sources of the new revision. If several contain the same file, the first source wins.
     pub sources: Vec<Source>,
-    /// What changed, in one line.
+    /// A one-line summary of the change.
     pub subject: String,
-    /// Whether it rewrites the history of a source.
+    /// Whether the change rewrites the history of a source, as a force push does.
     pub forced: bool,
 }
 
-/// A change of environments in the replicated log.
+/// A Raft command that changes the environments of the state tree or the pillar tree.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FilesCommand {
-    /// Makes a revision current. Refused if another one came in between, or if the promise of its
-    /// holders no longer counts.
+    /// Makes a revision current. The command is rejected if another revision has become current in
+    /// the meantime, or if the promise of the `holders` to retain the revision is no longer valid.
     Advance {
-        /// The revision.
+        /// The new revision and its environment.
         advance: Advance,
-        /// The majority of the voters that has it on disk.
+        /// The masters that have the revision on disk. They must be a majority of the voters.
         holders: Vec<MasterId>,
-        /// Until when they promised to keep it without this command.
+        /// The time until which the `holders` promised to retain the revision even if this command
+        /// is not committed.
         held_until: LogicalTime,
     },
-    /// Removes an environment. Its revisions stay usable while open work names them.
+    /// Removes an environment. Its revisions stay usable while unfinished work, such as an open
+    /// job, refers to them.
     Remove {
-        /// Files or pillar.
+        /// The tree that the environment belongs to: files or pillar.
         tree: TreeKind,
-        /// Which environment.
+        /// The environment to remove.
         environment: Environment,
-        /// [`FileRevision::version`] of its current revision.
+        /// The [`FileRevision::version`] of the environment's current revision.
         previous: u64,
     },
-    /// Drops revisions that a restored or recovered master lacks. Each environment falls back to
-    /// its newest remaining one.
+    /// Drops revisions that a restored or recovered master does not have. Each environment falls
+    /// back to its newest remaining revision.
     Forget {
-        /// The revisions.
+        /// The tree and commit id of each revision to drop.
         lost: Vec<(TreeKind, ObjectId)>,
     },
 }
 
-/// How a master stands with the usable revisions of files and pillar.
+/// A master's status in storing the usable revisions of the state tree and the pillar tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FilesStatus {
-    /// How many are not on its disk.
+    /// The number of usable revisions that are not on this master's disk.
     pub missing: u64,
-    /// How many of those no master that answers has either.
+    /// The number of missing revisions that no reachable master has either.
     pub lost: u64,
-    /// What keeps it from having them, if it knows.
+    /// The reason why this master cannot get the missing revisions, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// What keeps it from following its directories and remotes, each with a remedy.
+    /// Problems that prevent this master from tracking its configured directories and git remotes,
+    /// each with a suggested fix.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
 }
@@ -178,8 +190,8 @@ impl fmt::Display for FilesStatus {
         match self.missing {
             0 => f.write_str("has every revision")?,
             1 => f.write_str("lacks 1 revision")?,
-            lacking => write!(f, "lacks {lacking} revisions")?,
+            missing => write!(f, "lacks {missing} revisions")?,
         }
-        self.error.as_ref().map_or(Ok(()), |trouble| write!(f, ": {trouble}"))
+        self.error.as_ref().map_or(Ok(()), |error| write!(f, ": {error}"))
     }
 }

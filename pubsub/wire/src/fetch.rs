@@ -1,9 +1,11 @@
-//! Which revisions a job uses, and how a minion reads their files over its session.
+//! The revisions (git commits) that a job uses, and the messages with which a minion reads their
+//! files over its session.
 //!
-//! **Invariants.** A minion asks by revision and path, and checks what it gets by object id. It
-//! cannot ask by id: a repository also holds what no revision serves, such as history and the
-//! directories beside a remote's `root`. A master keeps nothing about a transfer, so any other one
-//! can continue it.
+//! A minion requests an object by revision and path, and verifies the response against the object
+//! id. It cannot request an object by id, because a repository also holds data that no revision
+//! serves, such as history and the directories outside a remote's `root`.
+//!
+//! A master stores no state about a download, so any other master can continue it.
 
 use crate::Value;
 use crate::catalog;
@@ -13,19 +15,19 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// One revision of each environment.
+/// The revision (git commit id) to use for each environment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Revisions {
-    /// Of the state tree.
+    /// The revision of each environment of the state tree.
     #[serde(default)]
     pub files: BTreeMap<Environment, ObjectId>,
-    /// Of the pillar tree.
+    /// The revision of each environment of the pillar tree.
     #[serde(default)]
     pub pillar: BTreeMap<Environment, ObjectId>,
 }
 
 impl Revisions {
-    /// Those of one tree.
+    /// Returns the revision of each environment of `tree`.
     pub fn of(&self, tree: TreeKind) -> &BTreeMap<Environment, ObjectId> {
         match tree {
             TreeKind::Files => &self.files,
@@ -33,8 +35,11 @@ impl Revisions {
         }
     }
 
-    /// Whether a job of this call names revisions. Any other call that comes to need files asks for
-    /// the current ones, once.
+    /// Returns whether a job that runs `call` must record which file revisions it uses. This is the
+    /// case if the catalog marks the function as needing them, or if an argument is a `salt://`
+    /// URL.
+    ///
+    /// If any other call turns out to need files, the minion requests the current revisions once.
     pub fn are_named_for(call: &Invocation) -> bool {
         let mut texts =
             call.arguments.iter().chain(call.keywords.values()).filter_map(Value::as_str);
@@ -42,80 +47,81 @@ impl Revisions {
     }
 }
 
-/// A minion's question about files.
+/// A minion's request to its master's file server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileCall {
-    /// Which revisions are the current ones? Replied by [`FileAnswer::Revisions`].
+    /// Requests the current revision of each environment. The response is
+    /// [`FileResponse::Revisions`].
     Revisions,
-    /// Replied by [`FileAnswer::Parts`].
+    /// Requests the contents of objects. The response is [`FileResponse::Parts`].
     Read(Read),
-    /// A part of a file for `cp.push`. Replied by [`FileAnswer::Received`].
+    /// Uploads a part of a file for `cp.push`. The response is [`FileResponse::Received`].
     Push(Push),
 }
 
-/// Asks for objects of one revision of the state tree.
+/// A minion's request for git objects of one revision of the state tree.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Read {
-    /// The revision.
+    /// The commit id of the revision.
     pub revision: ObjectId,
-    /// At most [`crate::limits::OBJECTS_PER_READ_MAX`].
+    /// The objects to read, at most [`crate::limits::OBJECTS_PER_READ_MAX`].
     pub objects: Vec<ObjectName>,
-    /// Where to begin in the first of them, in bytes.
+    /// The byte offset at which to start reading the first object.
     pub offset: u64,
-    /// Most bytes of the answer; no more than [`crate::limits::FETCH_PART_BYTES_MAX`] are sent. 0
-    /// asks for sizes only.
+    /// The maximum number of bytes to return. The master never sends more than
+    /// [`crate::limits::FETCH_PART_BYTES_MAX`]. With 0, it returns only the sizes of the objects.
     pub length: usize,
 }
 
-/// An object by its place in a revision.
+/// A git object, identified by its location in a revision instead of by its id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ObjectName {
     /// The revision's commit.
     Commit,
     /// The commit's tree.
     Root,
-    /// The list of modes.
+    /// The list of file modes.
     Modes,
     /// A file or directory; the empty path is the topmost directory.
     Path(String),
 }
 
-/// A part of a file that a minion sends to its master.
+/// A part of a file that a minion uploads to its master with `cp.push`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Push {
-    /// Where it is kept, below the minion's own directory.
+    /// The destination path on the master, relative to the directory for this minion's uploads.
     pub path: String,
-    /// The id of the whole content as a blob: parts of two files never mix.
+    /// The git blob id of the complete file. It prevents parts of different files from being mixed.
     pub id: ObjectId,
-    /// Where the part begins, in bytes.
+    /// The byte offset of this part in the file.
     pub offset: u64,
-    /// The part.
+    /// The bytes of this part and the size of the complete file.
     pub part: Part,
 }
 
-/// Some bytes of an object.
+/// A range of bytes from a git object or an uploaded file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// Bytes of the whole object.
+    /// The size of the complete object, in bytes.
     pub size: u64,
     /// The bytes of this part.
     #[serde(with = "serde_bytes")]
     pub body: Vec<u8>,
 }
 
-/// The answer to a [`FileCall`].
+/// A master's response to a minion's [`FileRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileAnswer {
-    /// The current revisions.
+    /// The current revision of each environment.
     Revisions(Revisions),
-    /// The objects in the order of the call, until its length is used up: at least one, and the
-    /// last may be cut short.
+    /// The requested objects, in order, until the requested length is used up. There is at least
+    /// one part, and the last part may be incomplete.
     Parts(Vec<Part>),
-    /// How much of the file a master has. The minion goes on there.
+    /// The progress of a `cp.push` upload. The minion continues at the offset `bytes`.
     Received {
-        /// The master's name.
+        /// The name of the master that received the upload.
         master: String,
-        /// Bytes from the beginning.
+        /// The number of bytes that the master has, counted from the start of the file.
         bytes: u64,
     },
 }

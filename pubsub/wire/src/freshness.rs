@@ -1,15 +1,17 @@
-//! The proof that a master list is the newest one, which a minion needs before it obeys any master
-//! in it.
+//! The proof that a master list is the newest one. A minion requires this proof before it obeys any
+//! master in the list.
 //!
-//! ```text
-//!   minion ── a nonce ─▶ master ─ those of many minions, as one hash ─▶ a majority of the masters signs it with the CA's key,
-//!          ◀─ proof ───┘                                               with the version of the master list that is in place
-//! ```
+//! A removed master still has its certificate and an old master list that includes it. However, it
+//! cannot get a majority of the masters to sign a nonce that a minion has only just drawn. The
+//! proof is such a signature:
 //!
-//! A master that was removed has its certificate and an old master list that names it. What it
-//! cannot have is the signature of a majority over a number that a minion has drawn just now.
-//! Nonces are the leaves of a hash tree (Merkle), so that one signature answers a whole fleet that
-//! starts at once, and each minion gets a few hashes.
+//! 1. The minion sends a random nonce to its master.
+//! 2. The master combines the nonces of many minions in a Merkle tree.
+//! 3. A majority of the masters uses the CA's key to sign the root of the tree, together with the
+//!    version of the current master list.
+//! 4. The minion receives the signature and the few hashes that link its nonce to the root.
+//!
+//! Thanks to the tree, one signature is enough for a whole fleet that starts at once.
 
 use crate::codec::Encoded;
 use crate::crypto::identity::Statement;
@@ -17,28 +19,30 @@ use crate::crypto::{PublicKey, SignatureError, Signed};
 use crate::id::ClusterId;
 use serde::{Deserialize, Serialize};
 
-/// What a minion draws; good for one proof.
+/// Random bytes that a minion draws to request a [`FreshnessProof`]. Each nonce is used for one
+/// proof only.
 pub type Nonce = [u8; 32];
 
-/// Bytes of a hash.
+/// The length of a hash in the Merkle tree, in bytes.
 const HASH_BYTES: usize = 32;
 
-/// Nonces that one signature answers at most.
+/// The maximum number of minion nonces that one signature covers.
 pub const NONCES_MAX: usize = 16 * 1024;
 
-/// What a majority of the masters says with the CA's key.
+/// A statement of which master list is the newest. A majority of the masters signs it with the CA's
+/// key, in response to nonces from minions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Newest {
-    /// Which cluster.
+    /// The cluster that the master list belongs to.
     pub cluster: ClusterId,
-    /// Generation and version of the master list that was in place when it was signed.
+    /// The generation and version of the master list that was current at the time of signing.
     #[serde(rename = "directory")]
     pub master_list: (u64, u64),
-    /// The root of the tree of nonces.
+    /// The root of the Merkle tree over the minions' nonces.
     #[serde(with = "serde_bytes")]
     pub nonces: [u8; HASH_BYTES],
-    /// For how long a minion relies on it, from the drawing of its nonce: the setting
-    /// `auth_max_stale_seconds`.
+    /// The time for which a minion may rely on this statement, in seconds since it drew its nonce.
+    /// This is the setting `auth_max_stale_seconds`.
     #[serde(default = "default_age_seconds_max")]
     pub age_seconds_max: u64,
 }
@@ -55,25 +59,27 @@ impl Statement for Newest {
     const CONTEXT: &'static str = "saltern newest directory";
 }
 
-/// [`Newest`] for one minion.
+/// The proof for one minion that a master list is the newest. It consists of a signed statement and
+/// the Merkle path that links the minion's nonce to that statement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreshnessProof {
-    /// Signed with the CA's key.
+    /// The statement, signed with the CA's key.
     pub newest: Signed<Newest>,
-    /// Which leaf the minion's nonce is.
+    /// The index of the minion's nonce among the leaves of the Merkle tree.
     pub leaf: u32,
     /// The sibling hashes on the path from that leaf to the root, 32 bytes each.
     #[serde(with = "serde_bytes")]
     pub beside: Vec<u8>,
 }
 
-/// Why a proof proves nothing.
+/// The reason why a [`FreshnessProof`] is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FreshnessError {
-    /// The CA's key did not sign it.
+    /// The statement does not have a valid signature from the CA's key.
     #[error("the proof that the master list is the newest: {0}")]
     Signature(#[from] SignatureError),
-    /// It answers others.
+    /// The proof does not cover this minion's nonce. It was made for another minion or an earlier
+    /// request.
     #[error(
         "the proof that the master list is the newest answers another minion, \
          or an earlier question"
@@ -82,32 +88,38 @@ pub enum FreshnessError {
 }
 
 impl FreshnessProof {
-    /// What it says, if `ca` signed it and it answers `nonce`.
+    /// Verifies the proof against the CA's public key and the minion's `nonce`, and returns the
+    /// signed statement.
+    ///
+    /// Fails with `Signature` if `ca` did not sign the statement, and with `Nonce` if the Merkle
+    /// path does not lead from `nonce` to the signed root.
     pub fn verify(&self, ca: &PublicKey, nonce: &Nonce) -> Result<Newest, FreshnessError> {
         let newest = self.newest.verify(ca)?;
+
+        // Recompute the root of the Merkle tree from the nonce and its sibling hashes.
         let mut hash = leaf(nonce);
-        let mut place = self.leaf;
+        let mut index = self.leaf;
         for sibling in self.beside.chunks(HASH_BYTES) {
-            hash = if place & 1 == 0 { node(&hash, sibling) } else { node(sibling, &hash) };
-            place >>= 1;
+            hash = if index & 1 == 0 { node(&hash, sibling) } else { node(sibling, &hash) };
+            index >>= 1;
         }
 
-        if hash != newest.nonces || place != 0 || !self.beside.len().is_multiple_of(HASH_BYTES) {
+        if hash != newest.nonces || index != 0 || !self.beside.len().is_multiple_of(HASH_BYTES) {
             return Err(FreshnessError::Nonce);
         }
         Ok(newest.into_inner())
     }
 }
 
-/// The hash tree over nonces, filled up to a power of two.
+/// A Merkle tree over minions' nonces, padded to a power of two leaves.
 #[derive(Debug)]
 pub struct NonceTree {
-    /// From the leaves to the root.
+    /// The hashes of each level, from the leaves to the root.
     levels: Vec<Vec<[u8; HASH_BYTES]>>,
 }
 
 impl NonceTree {
-    /// Over `nonces`, which are not none.
+    /// Builds the Merkle tree over `nonces`, which must not be empty.
     pub fn new(nonces: &[Nonce]) -> Self {
         let mut hashes: Vec<_> = nonces.iter().map(leaf).collect();
         hashes.resize(nonces.len().next_power_of_two(), [0; HASH_BYTES]);
@@ -119,23 +131,25 @@ impl NonceTree {
         Self { levels }
     }
 
-    /// What is signed.
+    /// Returns the root hash of the Merkle tree, which the masters sign.
     pub fn root(&self) -> [u8; HASH_BYTES] {
         self.levels.last().and_then(|level| level.first()).copied().unwrap_or_default()
     }
 
-    /// The sibling hashes on the path from the nonce `place` to the root.
-    pub fn beside(&self, place: usize) -> Vec<u8> {
+    /// Returns the concatenated sibling hashes on the path from the leaf at `index` to the root.
+    pub fn beside(&self, index: usize) -> Vec<u8> {
         let below_root = self.levels.iter().take(self.levels.len() - 1).enumerate();
-        below_root.flat_map(|(height, level)| level[(place >> height) ^ 1]).collect()
+        below_root.flat_map(|(height, level)| level[(index >> height) ^ 1]).collect()
     }
 }
 
-/// Leaves and nodes begin differently, so that no node passes for a nonce.
+/// Hashes a nonce into a leaf of the Merkle tree. Leaves and inner nodes use different prefix
+/// bytes, so that an inner node cannot be passed off as a nonce.
 fn leaf(nonce: &Nonce) -> [u8; HASH_BYTES] {
     *blake3::Hasher::new().update(&[0]).update(nonce).finalize().as_bytes()
 }
 
+/// Hashes two children into an inner node of the Merkle tree.
 fn node(left: &[u8], right: &[u8]) -> [u8; HASH_BYTES] {
     *blake3::Hasher::new().update(&[1]).update(left).update(right).finalize().as_bytes()
 }
@@ -159,17 +173,21 @@ mod tests {
             };
 
             let signed = Signed::new(&newest, &ca);
-            for (place, nonce) in nonces.iter().enumerate() {
-                let leaf = u32::try_from(place).expect("few");
+            for (index, nonce) in nonces.iter().enumerate() {
+                let leaf = u32::try_from(index).expect("few");
                 let proof =
-                    FreshnessProof { newest: signed.clone(), leaf, beside: tree.beside(place) };
+                    FreshnessProof { newest: signed.clone(), leaf, beside: tree.beside(index) };
                 assert_eq!(proof.verify(&ca.public_key(), nonce), Ok(newest.clone()));
                 assert_eq!(proof.verify(&ca.public_key(), &[99; 32]), Err(FreshnessError::Nonce));
 
-                let elsewhere = FreshnessProof { leaf: leaf ^ 1, ..proof.clone() };
-                assert_eq!(elsewhere.verify(&ca.public_key(), nonce), Err(FreshnessError::Nonce));
-                let other = Identity::from_seed([2; 32]).public_key();
-                assert!(matches!(proof.verify(&other, nonce), Err(FreshnessError::Signature(_))));
+                // The proof fails with a wrong leaf index or with another CA.
+                let wrong_leaf = FreshnessProof { leaf: leaf ^ 1, ..proof.clone() };
+                assert_eq!(wrong_leaf.verify(&ca.public_key(), nonce), Err(FreshnessError::Nonce));
+                let other_ca = Identity::from_seed([2; 32]).public_key();
+                assert!(matches!(
+                    proof.verify(&other_ca, nonce),
+                    Err(FreshnessError::Signature(_))
+                ));
             }
         }
     }

@@ -1,13 +1,12 @@
-//! Calls of functions, from the words that an operator types to what a minion runs.
+//! Calls of execution functions, and the parsing of command-line arguments into such calls.
 //!
-//! ```text
-//!   words ── Invocation::from_words ──▶ arguments, keywords ──▶ signed job ──▶ apply judges it ──▶ the minion runs it
-//!            at the accepting master    and nested calls
-//! ```
+//! The master that accepts a job turns the operator's command-line words into positional arguments,
+//! keyword arguments and nested calls ([`Invocation::from_words`]). These become part of the signed
+//! job. The state machine then authorizes the job, and the minion runs it.
 //!
-//! **Invariants.** Words are split once, by the parameters in the [`catalog`]. A word for a
-//! parameter that takes text arrives byte for byte. A job names every call that it makes, and a
-//! minion that reads another one out of its arguments refuses the job.
+//! The words are parsed only once, according to the function's parameters in the [`catalog`]. A
+//! word for a text parameter reaches the function byte for byte. A job lists every call that it
+//! makes. A minion rejects the job if its arguments imply a call that is not listed.
 
 use crate::catalog::{self, Flag, Form, Parameter};
 use crate::mine::{ALLOW, ALLOW_KIND};
@@ -15,22 +14,23 @@ use crate::word::check_word;
 use crate::{Map, Value, value};
 use serde::{Deserialize, Serialize};
 
-/// Runs a function and stores its value in the mine.
+/// The name of the function that runs another function and stores the result in the mine.
 pub const MINE_SEND: &str = "mine.send";
 
-/// Ends a job where it runs.
+/// The name of the function that kills a running job on a minion.
 pub const KILL_JOB: &str = "saltutil.kill_job";
 
-/// Names the function that `mine.send` runs, where its first argument is an alias.
+/// The keyword of `mine.send` that names the function to run, if the first argument is an alias.
 const MINE_FUNCTION: &str = "mine_function";
 
-/// The keywords of `mine.send` itself; all others go to the function that it runs.
+/// The keywords that `mine.send` consumes itself. It passes all others to the function that it
+/// runs.
 const MINE_SEND_KEYWORDS: [&str; 4] = ["name", MINE_FUNCTION, ALLOW, ALLOW_KIND];
 
-/// One call of one function.
+/// A call of a Salt execution function, with its arguments.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Invocation {
-    /// `module.function`.
+    /// The name of the function, as `module.function`.
     pub function: String,
     /// Positional arguments.
     pub arguments: Vec<Value>,
@@ -38,23 +38,25 @@ pub struct Invocation {
     pub keywords: Map,
 }
 
-/// Why words are no arguments.
+/// The reason why command-line words could not be parsed into function arguments.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WordsError {
-    /// Two words have one name.
+    /// The keyword argument with this name was given more than once.
     #[error("the argument {0:?} is given twice; name it once")]
     Twice(String),
-    /// A list or mapping is beyond the limits.
+    /// A list or mapping in an argument exceeds the complexity limits.
     #[error(transparent)]
     Complex(#[from] value::TooComplex),
 }
 
 impl Invocation {
-    /// Splits typed words into positional and keyword arguments.
+    /// Parses command-line `words` into the positional and keyword arguments of `function`.
     ///
-    /// `name=value` is a keyword argument, as in Salt, unless a required parameter would be left
-    /// without a value: in `cmd.run 'j=1; echo $j'` it is the command. Values are read by
-    /// [`value::from_word`], except those of parameters that take text.
+    /// As in Salt, `name=value` is a keyword argument, unless a required parameter would then be
+    /// left without a value. For example, in `cmd.run 'j=1; echo $j'` the word is the command.
+    /// Values are parsed by [`value::from_word`], except for parameters that take text.
+    ///
+    /// Fails if a keyword is given twice, or if a list or mapping is too complex.
     pub fn from_words(function: &str, words: &[String]) -> Result<Self, WordsError> {
         if function == MINE_SEND {
             return Self::mine_send_from_words(words);
@@ -62,13 +64,16 @@ impl Invocation {
         Self::split(function, catalog::parameters_of(function).unwrap_or(catalog::ANYTHING), words)
     }
 
-    /// As [`Invocation::from_words`], for a function with these parameters.
+    /// Parses command-line `words` like [`Invocation::from_words`], but uses the given `parameters`
+    /// instead of looking `function` up in the catalog.
+    ///
+    /// Fails if a keyword is given twice, or if a list or mapping is too complex.
     pub fn split(
         function: &str,
         parameters: &[Parameter],
         words: &[String],
     ) -> Result<Self, WordsError> {
-        let read = |parameter: Option<&Parameter>, word: &str| match parameter {
+        let parse_value = |parameter: Option<&Parameter>, word: &str| match parameter {
             Some(parameter) if !parameter.takes_text => value::from_word(word),
             Some(_) | None => Ok(word.into()),
         };
@@ -77,26 +82,35 @@ impl Invocation {
         for (word, named) in words.iter().zip(keywords_among(words, parameters)) {
             match named {
                 Some((name, word)) => {
-                    call.put_keyword(name, read(catalog::by_name(parameters, name), word)?)?
+                    let value = parse_value(catalog::by_name(parameters, name), word)?;
+                    call.put_keyword(name, value)?;
                 }
-                None => call
-                    .arguments
-                    .push(read(catalog::by_position(parameters, call.arguments.len()), word)?),
+                None => {
+                    let parameter = catalog::by_position(parameters, call.arguments.len());
+                    call.arguments.push(parse_value(parameter, word)?);
+                }
             }
         }
 
         Ok(call)
     }
 
-    /// The calls that this one makes because its arguments say so.
+    /// Returns the further calls that this call's arguments imply, so that they can be authorized
+    /// too.
+    ///
+    /// These are the function that `mine.send` runs, and a placeholder `cmd.run` if the arguments
+    /// could make the minion run an arbitrary command.
     pub fn nested(&self) -> Vec<Self> {
-        // No pattern of arguments allows this keyword, so only a grant of all of `cmd.run` covers
-        // the call.
+        // No argument pattern in a grant allows this keyword, so only a grant for all of `cmd.run`
+        // covers the placeholder call.
         let keywords = Map::from_iter([("any command".into(), true.into())]);
-        let brings_code =
+        let runs_any_command =
             self.brings_code() || self.sent_to_mine().is_some_and(|call| call.brings_code());
-        let any_command =
-            brings_code.then(|| Self { function: "cmd.run".into(), keywords, ..Self::default() });
+        let any_command = runs_any_command.then(|| Self {
+            function: "cmd.run".into(),
+            keywords,
+            ..Self::default()
+        });
         self.sent_to_mine().into_iter().chain(any_command).collect()
     }
 
@@ -107,7 +121,8 @@ impl Invocation {
             || self.sets_grain_with_syntax()
     }
 
-    /// Returns whether this call gives a parameter that its row marks with [`Flag::RunsCodeIn`].
+    /// Returns whether this call passes an argument for a parameter that the function catalog marks
+    /// as code to run ([`Flag::RunsCodeIn`]).
     fn gives_code_parameter(&self) -> bool {
         let Some(entry) = catalog::find(&self.function) else { return false };
 
@@ -119,15 +134,17 @@ impl Invocation {
         by_position.chain(by_name).any(|parameter| entry.has(Flag::RunsCodeIn(parameter.name)))
     }
 
-    /// Returns whether it sets a grain to anything but plain words. States print grains into YAML,
-    /// slots, templates and command lines, and a word has the syntax of none of them.
+    /// Returns whether this call sets a grain to a value that could inject syntax.
+    ///
+    /// States render grains into YAML, slots, templates and command lines. Only plain words,
+    /// numbers, booleans, null and lists of these are harmless in all of them.
     fn sets_grain_with_syntax(&self) -> bool {
         fn is_plain(value: &Value) -> bool {
             match value {
                 Value::Null | Value::Bool(_) | Value::Number(_) => true,
                 Value::String(text) => text.is_empty() || check_word("grain", text).is_ok(),
                 Value::Array(items) => items.iter().all(is_plain),
-                // Printed among the arguments of a state, a map adds its own.
+                // A map that is rendered among the arguments of a state would add arguments.
                 Value::Object(_) => false,
             }
         }
@@ -136,11 +153,16 @@ impl Invocation {
             && !self.arguments.iter().chain(self.keywords.values()).all(is_plain)
     }
 
-    /// The call whose value `mine.send` stores; `None` for other functions, and if the arguments
-    /// name no function.
+    /// Returns the call whose result `mine.send` stores in the mine.
+    ///
+    /// Returns `None` if this call is not `mine.send`, or if its arguments do not name a function.
     pub fn sent_to_mine(&self) -> Option<Self> {
+        if self.function != MINE_SEND {
+            return None;
+        }
+
         let named = self.keywords.get(MINE_FUNCTION).or_else(|| self.first("name"));
-        let function = named.filter(|_| self.function == MINE_SEND)?.as_str()?.to_owned();
+        let function = named?.as_str()?.to_owned();
         let mut keywords = self.keywords.clone();
         keywords.retain(|name, _| !MINE_SEND_KEYWORDS.contains(&name.as_str()));
         Some(Self {
@@ -150,24 +172,31 @@ impl Invocation {
         })
     }
 
-    /// The jid, as written, of the job that `saltutil.kill_job` ends; `None` for other functions,
-    /// and if the arguments name none.
+    /// Returns the unparsed jid of the job that this `saltutil.kill_job` call kills.
+    ///
+    /// Returns `None` for other functions, or if the jid is missing or not a string.
     pub fn killed_job(&self) -> Option<&str> {
-        self.first("jid").filter(|_| self.function == KILL_JOB)?.as_str()
+        if self.function != KILL_JOB {
+            return None;
+        }
+        self.first("jid")?.as_str()
     }
 
-    /// The first argument, which may also be given by its name.
+    /// Returns the keyword argument `name` if present, and otherwise the first positional argument.
     fn first(&self, name: &str) -> Option<&Value> {
         self.keywords.get(name).or_else(|| self.arguments.first())
     }
 
+    /// Adds a keyword argument. Fails if the call already has a keyword argument with that name.
     fn put_keyword(&mut self, name: &str, value: Value) -> Result<(), WordsError> {
-        self.keywords
-            .insert(name.into(), value)
-            .map_or(Ok(()), |_| Err(WordsError::Twice(name.into())))
+        match self.keywords.insert(name.into(), value) {
+            Some(_) => Err(WordsError::Twice(name.into())),
+            None => Ok(()),
+        }
     }
 
-    /// What `mine.send` does not take itself is split as the function that it runs takes it.
+    /// Parses the command-line words of `mine.send`. Words that `mine.send` does not consume itself
+    /// are parsed according to the parameters of the function that it runs.
     fn mine_send_from_words(words: &[String]) -> Result<Self, WordsError> {
         let mut call = Self { function: MINE_SEND.into(), ..Self::default() };
         let mut passed_on = Vec::new();
@@ -193,52 +222,71 @@ impl Invocation {
     }
 }
 
-/// Name and value of each word that is a keyword argument.
+/// Decides which command-line `words` are keyword arguments. Returns one item per word: the name
+/// and value for a keyword argument, or `None` for a positional argument.
 fn keywords_among<'a>(
     words: &'a [String],
     parameters: &[Parameter],
 ) -> Vec<Option<(&'a str, &'a str)>> {
     let form = |name: &str| catalog::by_name(parameters, name).map(|parameter| parameter.form);
+
+    // Start by treating every `name=value` as a keyword. If the function takes any number of
+    // positional arguments, only the names of its declared parameters count.
     let takes_rest = parameters.iter().any(|parameter| parameter.form == Form::Rest);
-    let named =
+    let as_keyword =
         |word: &'a String| keyword(word).filter(|(name, _)| !takes_rest || form(name).is_some());
-    let mut named: Vec<_> = words.iter().map(named).collect();
+    let mut named: Vec<_> = words.iter().map(as_keyword).collect();
 
-    // These would give no required parameter its value. Words with unknown names are the likelier
-    // ones to be mere text.
-    let forms =
-        named.iter().enumerate().filter_map(|(at, word)| Some((form(word.as_ref()?.0), at)));
-    let mut spare: Vec<_> = forms.filter(|(form, _)| *form != Some(Form::Required)).collect();
-    spare.sort_by_key(|(form, _)| form.is_some());
+    // Keywords that do not set a required parameter are candidates for becoming positional.
+    // Unknown names come first, because such words are more likely to be plain text.
+    let mut candidates = Vec::new();
+    for (index, word) in named.iter().enumerate() {
+        let Some((name, _)) = word else { continue };
+        let parameter_form = form(name);
+        if parameter_form != Some(Form::Required) {
+            candidates.push((parameter_form, index));
+        }
+    }
+    candidates.sort_by_key(|(parameter_form, _)| parameter_form.is_some());
+
+    // Count the required parameters that the other words leave without a value.
     let required = parameters.iter().filter(|parameter| parameter.form == Form::Required).count();
-    let lacking = required.saturating_sub(words.len() - spare.len());
+    let missing = required.saturating_sub(words.len() - candidates.len());
 
-    // A command would do harm, or nothing without a word: `name='echo reboot'` reboots, and
-    // `runas=www` succeeds.
+    // Never use a mistaken keyword as a shell command. It could do harm (`name='echo reboot'`
+    // reboots) or silently do nothing (`runas=www` succeeds).
     let is_command = parameters.first().is_some_and(|first| first.name == "cmd");
-    spare.retain(|(_, at)| !is_command || !named[*at].is_some_and(is_meant_as_keyword));
-    for (_, at) in spare.iter().take(lacking) {
-        named[*at] = None;
+    candidates.retain(|(_, index)| !is_command || !named[*index].is_some_and(is_meant_as_keyword));
+
+    for (_, index) in candidates.iter().take(missing) {
+        named[*index] = None;
     }
 
     named
 }
 
-/// Whether a word in the place of a command is a mistaken keyword: a bare assignment, or a name
-/// that states use for the command.
+/// Returns whether the word `name=text` looks like a keyword argument rather than a shell command.
+///
+/// This is the case if `text` has no shell operators, and either has no whitespace or follows
+/// `name=` or `command=` (which states use for the command).
 fn is_meant_as_keyword((name, text): (&str, &str)) -> bool {
     !text.contains([';', '\n', '&', '|', '('])
         && (matches!(name, "name" | "command") || !text.contains(char::is_whitespace))
 }
 
-/// Splits `name=value` where Salt would: a name of letters, digits, `_`, `-` and `.` that begins
-/// with a letter or `_`; not `a==b`.
+/// Splits a `name=value` word into name and value, or returns `None` if Salt would not treat it as
+/// a keyword argument.
+///
+/// The name must begin with a letter or `_`, and continue with letters, digits, `_`, `-` or `.`. A
+/// comparison such as `a==b` is not a keyword argument.
 fn keyword(word: &str) -> Option<(&str, &str)> {
     let (name, text) = word.split_once('=')?;
-    let mut letters = name.chars();
-    let first = letters.next().is_some_and(|letter| letter.is_alphabetic() || letter == '_');
-    let rest = letters.all(|letter| letter.is_alphanumeric() || matches!(letter, '_' | '-' | '.'));
-    (first && rest && !text.starts_with('=')).then_some((name, text))
+    let mut characters = name.chars();
+    let starts_validly =
+        characters.next().is_some_and(|character| character.is_alphabetic() || character == '_');
+    let continues_validly = characters
+        .all(|character| character.is_alphanumeric() || matches!(character, '_' | '-' | '.'));
+    (starts_validly && continues_validly && !text.starts_with('=')).then_some((name, text))
 }
 
 #[cfg(test)]
@@ -246,6 +294,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    /// Parses a command line that consists of a function name and its arguments.
     fn call(line: &[&str]) -> Result<Invocation, WordsError> {
         Invocation::from_words(
             line[0],
@@ -255,10 +304,12 @@ mod tests {
 
     #[test]
     fn words_are_split_as_their_function_takes_them() {
-        let check = |line: &[&str], expect: Value| {
+        let check = |line: &[&str], expected: Value| {
             let call = call(line).expect("arguments");
-            assert_eq!(json!([call.arguments, call.keywords]), expect, "{line:?}");
+            assert_eq!(json!([call.arguments, call.keywords]), expected, "{line:?}");
         };
+
+        // Each expected value is `[positional arguments, keyword arguments]`.
         check(
             &["cmd.run", "[ -d /tmp ]", "env={A: 3.10}"],
             json!([["[ -d /tmp ]"], {"env": {"A": "3.10"}}]),

@@ -1,4 +1,5 @@
-//! Names: validated when they are made, so that code that holds one need not check it again.
+//! Identifiers of minions, jobs, clusters, requests and masters. They are validated on
+//! construction, so code that holds one does not need to check it again.
 
 use crate::limits::MINION_ID_BYTES_MAX;
 use crate::time::LogicalTime;
@@ -7,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Why a text is not a name of the wanted kind.
+/// The reason why a string is not a valid identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
     /// The minion id is empty, too long or holds a character outside `a-z 0-9 . _ -`.
@@ -24,27 +25,31 @@ pub enum IdError {
     Request(String),
 }
 
-/// The name of a minion, `[a-z0-9._-]{1,253}`, neither `.` nor `..`. Never used as a path.
+/// The id of a minion. It matches `[a-z0-9._-]{1,253}` and is neither `.` nor `..`. It is never
+/// used as a path.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(transparent)]
 #[schemars(extend("pattern" = "^[a-z0-9._-]{1,253}$"))]
 pub struct MinionId(String);
 
 impl MinionId {
-    /// Checks `text`. Upper case is refused rather than folded: two spellings of one name would be
-    /// two identities.
+    /// Validates `text` as a minion id.
+    ///
+    /// Fails if `text` is empty, longer than 253 bytes, `.` or `..`, or has a character outside
+    /// `a-z 0-9 . _ -`. Upper case is rejected rather than converted, because two spellings of one
+    /// name would be two identities.
     pub fn new(text: impl Into<String>) -> Result<Self, IdError> {
         let text = text.into();
         let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-');
-        let sized = (1..=MINION_ID_BYTES_MAX).contains(&text.len());
-        if !sized || !text.bytes().all(allowed) || text == "." || text == ".." {
-            let shown = text.chars().take(80).collect();
-            return Err(IdError::Minion(shown));
+        let has_valid_length = (1..=MINION_ID_BYTES_MAX).contains(&text.len());
+        if !has_valid_length || !text.bytes().all(allowed) || text == "." || text == ".." {
+            let excerpt = text.chars().take(80).collect();
+            return Err(IdError::Minion(excerpt));
         }
         Ok(Self(text))
     }
 
-    /// The name as text.
+    /// Returns the minion id as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -75,35 +80,41 @@ impl<'de> Deserialize<'de> for MinionId {
     }
 }
 
-/// A job id: 20 digits, `YYYYMMDDhhmmssffffff` in UTC, sortable as text. The last two digits are
-/// the slot of the master that minted it, so that two masters never mint the same.
+/// A job id (jid): 20 digits in the form `YYYYMMDDhhmmssffffff` (UTC), which sort correctly as
+/// text. The last two digits identify the master that created the jid, so that two masters do not
+/// create the same one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
 #[schemars(with = "String", extend("pattern" = "^[0-9]{20}$"))]
 pub struct JobId(u128);
 
-/// Largest jid: 20 digits.
+/// The exclusive upper bound of jids, which have 20 digits.
 const JOB_ID_END: u128 = 100_000_000_000_000_000_000;
 
-/// Masters that can mint in the same microsecond range without meeting: two digits.
+/// The number of values that the last two digits of a jid can have. Each master uses its own value
+/// (its slot), so this many masters can create jids at the same time without a collision.
 pub const JOB_SLOTS: u64 = 100;
 
 impl JobId {
-    /// The jid of a job opened at `time` by the master whose slot is `slot` (its id modulo 100).
-    /// The resolution of the time part is 100 µs; a master never mints two from the same
-    /// `time / 100 µs`.
+    /// Creates the jid for a job opened at `time`.
+    ///
+    /// The last two digits of the timestamp are replaced by `slot` modulo 100, where `slot` is the
+    /// id of the creating master. The time therefore has a resolution of 100 µs, and a master must
+    /// not create two jids within the same 100 µs.
     pub fn mint(time: LogicalTime, slot: u64) -> Self {
-        let digits = u128::from(time.civil_micros_digits());
+        let time_of_day = u128::from(time.civil_micros_digits());
         let day = u128::from(time.civil_day_digits());
-        let stamp = day * 1_000_000_000_000 + digits;
-        Self(stamp - stamp % u128::from(JOB_SLOTS) + u128::from(slot % JOB_SLOTS))
+        let timestamp = day * 1_000_000_000_000 + time_of_day;
+        Self(timestamp - timestamp % u128::from(JOB_SLOTS) + u128::from(slot % JOB_SLOTS))
     }
 
-    /// Big-endian bytes: their order is the order of the jids.
+    /// Returns the jid as big-endian bytes, which sort in the same order as the jids.
     pub fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
 
-    /// The inverse of [`JobId::to_bytes`].
+    /// Decodes a jid from the bytes returned by [`JobId::to_bytes`].
+    ///
+    /// Fails if the number has more than 20 digits.
     pub fn from_bytes(bytes: [u8; 16]) -> Result<Self, IdError> {
         let number = u128::from_be_bytes(bytes);
         if number >= JOB_ID_END { Err(IdError::Job(number.to_string())) } else { Ok(Self(number)) }
@@ -144,7 +155,7 @@ impl<'de> Deserialize<'de> for JobId {
     }
 }
 
-/// Declares a 16-byte random name written as 32 hexadecimal digits.
+/// Declares an identifier type of 16 random bytes, written as 32 hexadecimal digits.
 macro_rules! hex_id {
     ($(#[$doc:meta])* $name:ident, $error:ident) => {
         $(#[$doc])*
@@ -153,12 +164,12 @@ macro_rules! hex_id {
         pub struct $name([u8; 16]);
 
         impl $name {
-            /// Wraps 16 bytes, which the caller drew from its entropy.
+            /// Creates an id from 16 random bytes supplied by the caller.
             pub const fn from_bytes(bytes: [u8; 16]) -> Self {
                 Self(bytes)
             }
 
-            /// The 16 bytes.
+            /// Returns the 16 bytes of the id.
             pub const fn as_bytes(&self) -> &[u8; 16] {
                 &self.0
             }
@@ -203,44 +214,47 @@ macro_rules! hex_id {
 }
 
 hex_id! {
-    /// The name of a cluster, drawn once by `saltern-master init`.
+    /// The random id of a cluster, generated once by `saltern-master init`.
     ClusterId, Cluster
 }
 
-/// The name of one write, drawn by the client or a master. A retry under the same id finds the
-/// first answer.
+/// The idempotency key of a write request, generated by the client or by a master. A retry with the
+/// same id gets the response of the first attempt.
 ///
-/// As text it has 32 hexadecimal digits. A master [binds](Self::bind) the id that a client sent to
-/// that client and its request.
+/// The id is written as 32 hexadecimal digits. A master [binds](Self::bind) an id received from a
+/// client to that client and its request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
 #[schemars(with = "String", extend("pattern" = "^[0-9a-f]{32}$"))]
 pub struct RequestId {
     bytes: [u8; 16],
+    /// The digest of the request's content, set by [`Self::bind`].
     digest: Option<u64>,
 }
 
 impl RequestId {
-    /// Wraps 16 bytes, which the caller drew from its entropy.
+    /// Creates an unbound request id from 16 random bytes supplied by the caller.
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self { bytes, digest: None }
     }
 
-    /// Returns the 16 bytes under which the first answer is stored.
+    /// Returns the 16 bytes under which the response to the request's first attempt is stored.
     pub const fn as_bytes(&self) -> &[u8; 16] {
         &self.bytes
     }
 
-    /// Returns the digest of the request that this id is bound to, if it is bound.
+    /// Returns the digest of the request's content, or `None` if the id has not been bound to a
+    /// request with [`Self::bind`].
     pub const fn digest(&self) -> Option<u64> {
         self.digest
     }
 
-    /// Binds an id that a client sent to the `caller` and to the `content` of its request.
+    /// Binds a request id received from a client to the `caller` and to the `content` of the
+    /// request.
     ///
-    /// The bytes of the result depend on this id and on `caller`, so callers never find each
-    /// other's answers. The digest also depends on `content`, so the state machine can tell a retry
-    /// from another request under the same id. It has 64 bits, because a collision could only
-    /// mislead the caller that made it.
+    /// The bytes of the result depend on this id and on `caller`, so one caller can never get
+    /// another caller's stored response. The digest also depends on `content`, so the state machine
+    /// can distinguish a retry from a different request with the same id. 64 bits are enough for
+    /// the digest, because a collision could only mislead the caller that caused it.
     pub fn bind(self, caller: &str, content: &[u8]) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 request of a caller");
         let key = *hasher.update(&self.bytes).update(caller.as_bytes()).finalize().as_bytes();
@@ -251,15 +265,17 @@ impl RequestId {
         }
     }
 
-    /// Returns the id `bytes`, bound to the same request as this one: for a further step or attempt
-    /// of that request.
+    /// Returns a request id with the given `bytes` and the same content digest as this id. Use it
+    /// for a further step or attempt of the same request.
     pub const fn with_bytes(self, bytes: [u8; 16]) -> Self {
         Self { bytes, digest: self.digest }
     }
 
-    /// Begins with 48 bits of the time in milliseconds, like a UUID of version 7 (RFC 9562), so
-    /// that the ids of a burst are neighbours in an ordered table. The other 80 bits make it
-    /// unique, whatever the clock says.
+    /// Creates a request id that begins with a 48-bit timestamp in milliseconds, like a version 7
+    /// UUID (RFC 9562).
+    ///
+    /// The timestamp puts the ids of a burst of requests next to each other in an ordered table.
+    /// The 80 `random` bits make the id unique even if the clock is wrong.
     pub fn time_ordered(unix_micros: u64, random: [u8; 10]) -> Self {
         let mut bytes = (u128::from(unix_micros / 1000) << 80).to_be_bytes();
         bytes[6..].copy_from_slice(&random);
@@ -289,7 +305,8 @@ impl FromStr for RequestId {
     }
 }
 
-/// In the log, the 16 hexadecimal digits of the digest follow the 32 of a bound id.
+/// Serializes the id as 32 hexadecimal digits. A bound id, as stored in the Raft log, is followed
+/// by the 16 digits of its digest.
 impl Serialize for RequestId {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut bytes = [0; 24];
@@ -318,11 +335,12 @@ impl<'de> Deserialize<'de> for RequestId {
     }
 }
 
-/// Declares a numeric name.
+/// Declares an identifier type that wraps an integer.
 macro_rules! number_id {
     ($(#[$doc:meta])* $name:ident, $repr:ty) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+        #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+        #[derive(Serialize, Deserialize, JsonSchema)]
         #[serde(transparent)]
         pub struct $name(pub $repr);
 
@@ -341,19 +359,20 @@ macro_rules! number_id {
 }
 
 number_id! {
-    /// A master's Raft node id, given by the truth at join and never reused. Starts at 1.
+    /// A master's Raft node id. The cluster assigns it when the master joins. Ids start at 1 and
+    /// are never reused.
     MasterId, u64
 }
 
 number_id! {
-    /// A minion's dense number, given at acceptance and never reused; sets of minions are bitmaps
-    /// of ordinals.
+    /// A minion's sequential number, assigned when its key is accepted and never reused. Sets of
+    /// minions are stored as bitmaps of ordinals.
     Ordinal, u32
 }
 
 number_id! {
-    /// A log index of the replicated truth: what a reply has seen. Handed back by a client, it
-    /// reads its own writes.
+    /// An index in the Raft log. A response includes the index of the state that it reflects. A
+    /// client can send that index with a later request to read its own writes.
     LogIndex, u64
 }
 

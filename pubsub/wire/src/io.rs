@@ -1,8 +1,9 @@
-//! The edges: everything that differs between production, a test and the simulation comes in as one
-//! [`Io`].
+//! Traits for the clock, randomness, network and disk. Their implementations differ between
+//! production, tests and the simulation, and are passed in together as an [`Io`].
 //!
-//! Sleeping is tokio's business in the crates above (its clock can be paused and seeded); *reading*
-//! time, drawing random bytes, sending and storing go through these traits and nothing else.
+//! Higher-level crates sleep with tokio directly, because tokio's clock can be paused and its
+//! scheduling seeded. Reading the time, drawing random bytes, sending messages and storing files
+//! must go through these traits.
 
 use bytes::Bytes;
 use schemars::JsonSchema;
@@ -13,31 +14,33 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The four edges of a process.
+/// The network, clock, randomness and disk that a process uses. Tests and the simulation supply
+/// their own implementations.
 #[derive(Clone)]
 pub struct Io {
-    /// How messages travel between minions and masters.
+    /// The transport for messages between minions and masters.
     pub transport: Arc<dyn Transport>,
-    /// What time it is.
+    /// The monotonic clock and the wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Where random bytes come from.
+    /// The source of random bytes.
     pub entropy: Arc<dyn Entropy>,
-    /// Where small files are kept.
+    /// The durable storage for small files.
     pub disk: Arc<dyn Disk>,
 }
 
 /// A machine's clocks.
 pub trait Clock: Send + Sync + 'static {
-    /// Time since an arbitrary point, never going back. In the simulation it is the simulated time.
+    /// Returns the time elapsed since an arbitrary starting point. It never decreases. In the
+    /// simulation, this is the simulated time.
     fn monotonic(&self) -> Duration;
-    /// The wall clock in microseconds since 1970-01-01 UTC. It may be wrong and may jump: show it,
-    /// never compare it.
+    /// Returns the wall clock time in microseconds since 1970-01-01 UTC. It may be wrong and may
+    /// jump, so use it for display and never for comparisons.
     fn wall_unix_micros(&self) -> u64;
 }
 
 /// A source of random bytes; cryptographically secure in production, seeded in the simulation.
 pub trait Entropy: Send + Sync + 'static {
-    /// Fills `out`.
+    /// Fills `out` with random bytes.
     fn fill(&self, out: &mut [u8]);
 }
 
@@ -48,16 +51,24 @@ pub fn draw<const N: usize>(entropy: &dyn Entropy) -> [u8; N] {
     bytes
 }
 
-/// Small files, written durably. Calls block; keep them off hot paths or on a blocking thread.
+/// Durable storage for small files. All methods block, so keep them off hot paths or call them on a
+/// blocking thread.
 pub trait Disk: Send + Sync + 'static {
-    /// The file's bytes, `None` if it does not exist; an error if it is longer than `bytes_max`.
+    /// Returns the contents of the file, or `None` if it does not exist.
+    ///
+    /// Fails if the file is longer than `bytes_max` bytes or cannot be read.
     fn read(&self, path: &Path, bytes_max: u64) -> std::io::Result<Option<Vec<u8>>>;
-    /// Puts `bytes` in place of the file: temporary name, fsync, rename, fsync of the directory.
-    /// Mode 0600.
+    /// Atomically and durably replaces the file with `bytes`, with mode 0600. This writes a
+    /// temporary file, syncs it, renames it and syncs the directory.
+    ///
+    /// Fails on any I/O error.
     fn replace(&self, path: &Path, bytes: &[u8]) -> std::io::Result<()>;
-    /// As [`Disk::replace`], and calls `before_rename` once `bytes` are synced under their
-    /// temporary name, where there is such a moment, or else before everything. Its error leaves
-    /// the file as it was.
+    /// Replaces the file like [`Disk::replace`], and calls `before_rename` after the temporary file
+    /// is synced but before it is renamed. An implementation without temporary files calls
+    /// `before_rename` first.
+    ///
+    /// Fails on any I/O error, or if `before_rename` fails. In the latter case the file is
+    /// unchanged.
     fn replace_after(
         &self,
         path: &Path,
@@ -67,18 +78,27 @@ pub trait Disk: Send + Sync + 'static {
         before_rename()?;
         self.replace(path, bytes)
     }
-    /// Appends `bytes` to the file, creating it if need be, and returns after fdatasync (and, on
-    /// creation, the directory's).
+    /// Appends `bytes` to the file and waits for fdatasync. If the file does not exist, creates it
+    /// and also syncs its directory.
+    ///
+    /// Fails on any I/O error.
     fn append(&self, path: &Path, bytes: &[u8]) -> std::io::Result<()>;
-    /// Removes the file if it exists and fsyncs its directory.
+    /// Removes the file if it exists, and syncs its directory.
+    ///
+    /// Fails on any other I/O error.
     fn remove(&self, path: &Path) -> std::io::Result<()>;
-    /// Names of the files in a directory, sorted; empty if the directory does not exist.
+    /// Returns the sorted names of the files in `dir`, or an empty list if `dir` does not exist.
+    ///
+    /// Fails if the directory cannot be read.
     fn list(&self, dir: &Path) -> std::io::Result<Vec<String>>;
-    /// Makes a directory and its parents, mode 0700.
+    /// Creates `dir` and its parents with mode 0700.
+    ///
+    /// Fails if a directory cannot be created.
     fn make_dir(&self, dir: &Path) -> std::io::Result<()>;
 }
 
-/// `host:port`, the host a name or an address, IPv6 in brackets.
+/// A network address in the form `host:port`. The host is a name or an IP address. An IPv6 address
+/// is written in brackets.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
 #[schemars(with = "String")]
 pub struct Address {
@@ -86,7 +106,7 @@ pub struct Address {
     port: u16,
 }
 
-/// Why a text is not an address.
+/// The error for a string that is not a valid [`Address`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not an address: {cause}; write HOST or HOST:PORT, IPv6 as [::1]:PORT")]
 pub struct AddressError {
@@ -95,25 +115,31 @@ pub struct AddressError {
 }
 
 impl Address {
-    /// From its two halves; `host` is an IPv6 address without brackets, an IPv4 address or a name.
+    /// Creates an address without validating it. `host` is a host name, an IPv4 address, or an IPv6
+    /// address without brackets.
     pub fn new(host: impl Into<String>, port: u16) -> Self {
         Self { host: host.into(), port }
     }
 
-    /// Reads `HOST` or `HOST:PORT`, with `port_default` where no port is given.
+    /// Parses `HOST` or `HOST:PORT`, and uses `port_default` if `text` has no port. An IPv6 address
+    /// with a port must be in brackets.
+    ///
+    /// Fails if the host or port is malformed, or if there is neither a port nor a default.
     pub fn parse(text: &str, port_default: Option<u16>) -> Result<Self, AddressError> {
-        let refuse = |cause| AddressError { text: text.chars().take(100).collect(), cause };
+        let invalid = |cause| AddressError { text: text.chars().take(100).collect(), cause };
+
+        // Split off the port. The colons of an IPv6 address are not separators.
         let (host, port) = if let Some(rest) = text.strip_prefix('[') {
             let (host, rest) =
-                rest.split_once(']').ok_or_else(|| refuse("the bracket is not closed"))?;
+                rest.split_once(']').ok_or_else(|| invalid("the bracket is not closed"))?;
             if host.parse::<std::net::Ipv6Addr>().is_err() {
-                return Err(refuse("the brackets hold no IPv6 address"));
+                return Err(invalid("the brackets hold no IPv6 address"));
             }
 
             match rest.strip_prefix(':') {
                 Some(port) => (host, Some(port)),
                 None if rest.is_empty() => (host, None),
-                None => return Err(refuse("there is text after the bracket")),
+                None => return Err(invalid("there is text after the bracket")),
             }
         } else if text.parse::<std::net::Ipv6Addr>().is_ok() {
             (text, None)
@@ -124,28 +150,28 @@ impl Address {
             }
         };
 
-        let named =
+        let is_host_byte =
             |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b':');
-        if host.is_empty() || host.len() > 253 || !host.bytes().all(named) {
-            return Err(refuse("the host is no name and no IP address"));
+        if host.is_empty() || host.len() > 253 || !host.bytes().all(is_host_byte) {
+            return Err(invalid("the host is no name and no IP address"));
         }
 
         let port = match port {
             Some(digits) => {
-                digits.parse().map_err(|_| refuse("the port is not a number from 0 to 65535"))?
+                digits.parse().map_err(|_| invalid("the port is not a number from 0 to 65535"))?
             }
-            None => port_default.ok_or_else(|| refuse("the port is missing"))?,
+            None => port_default.ok_or_else(|| invalid("the port is missing"))?,
         };
 
         Ok(Self { host: host.into(), port })
     }
 
-    /// The host, without brackets.
+    /// Returns the host, without the brackets of an IPv6 address.
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// The port.
+    /// Returns the port.
     pub fn port(&self) -> u16 {
         self.port
     }
@@ -186,15 +212,15 @@ impl<'de> Deserialize<'de> for Address {
     }
 }
 
-/// Why nothing travelled.
+/// A failure to connect, listen, send or receive on a [`Transport`].
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
-    /// The other end, or the route to it, is gone. A new link may work.
+    /// The peer, or the route to it, is gone. A new link may work.
     #[error("the link to {peer} is closed: {cause}")]
     Closed {
-        /// Who it was.
+        /// The address of the peer.
         peer: String,
-        /// What was noticed.
+        /// A description of how the closure was detected.
         cause: String,
     },
     /// The address cannot be used.
@@ -202,49 +228,53 @@ pub enum TransportError {
     Address {
         /// The address as configured.
         address: Address,
-        /// What the system said.
+        /// The error from the operating system.
         source: std::io::Error,
     },
-    /// The other end broke the protocol.
+    /// The peer violated the protocol.
     #[error("{peer} broke the protocol: {cause}")]
     Protocol {
-        /// Who it was.
+        /// The address of the peer.
         peer: String,
-        /// What was wrong.
+        /// A description of the violation.
         cause: String,
     },
-    /// A deadline passed.
+    /// The peer did not respond before the deadline.
     #[error("no answer from {peer} within {after_ms} ms")]
     TimedOut {
-        /// Who it was.
+        /// The address of the peer.
         peer: String,
-        /// How long it was waited for, in milliseconds.
+        /// The time spent waiting, in milliseconds.
         after_ms: u64,
     },
 }
 
-/// One end of a connection that carries whole messages in order, and nothing after the first one
-/// lost.
+/// One end of a connection that delivers complete messages in order. Once a message is lost, no
+/// later message is delivered.
 pub struct Link {
-    /// Sends.
+    /// The sending half.
     pub sender: Box<dyn LinkSender>,
-    /// Receives.
+    /// The receiving half.
     pub receiver: Box<dyn LinkReceiver>,
-    /// The other end's address, for people.
+    /// The address of the peer, for display.
     pub peer: String,
 }
 
 /// The sending half of a [`Link`]. Dropping both halves closes the link.
 #[async_trait::async_trait]
 pub trait LinkSender: Send + 'static {
-    /// Sends one message, waiting for room. An error is final.
+    /// Sends one message, waiting until the send buffer has capacity.
+    ///
+    /// Fails if the link is broken. The link cannot be used after an error.
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError>;
 }
 
 /// The receiving half of a [`Link`].
 #[async_trait::async_trait]
 pub trait LinkReceiver: Send + 'static {
-    /// The next message. An error is final. Cancel safe.
+    /// Waits for the next message. This method is cancel safe.
+    ///
+    /// Fails if the link is broken. The link cannot be used after an error.
     async fn recv(&mut self) -> Result<Bytes, TransportError>;
     /// Returns how many bytes of a subscription's next frame have arrived. They are not
     /// authenticated yet.
@@ -256,35 +286,39 @@ pub trait LinkReceiver: Send + 'static {
     }
 }
 
-/// Accepts links.
+/// A listening socket that accepts incoming [`Link`]s.
 #[async_trait::async_trait]
 pub trait Listener: Send + 'static {
-    /// The next link. Cancel safe. An error means that the listener is gone.
+    /// Waits for the next incoming link. This method is cancel safe.
+    ///
+    /// Fails only if the listener has shut down.
     async fn accept(&mut self) -> Result<Link, TransportError>;
-    /// The address it listens on, with the real port where 0 was asked for.
+    /// Returns the address that the listener is bound to. If port 0 was requested, the address has
+    /// the port that was actually assigned.
     fn address(&self) -> Address;
 }
 
-/// A one-time right to subscribe to one master's fan-out; handed out inside a session, read by the
-/// ZMTP proxy of port 4505.
+/// A single-use token that allows a minion to subscribe to one master's fan-out (its PUB socket).
+/// The master hands it out inside a session, and the ZMTP proxy on port 4505 checks it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Capability(pub [u8; 16]);
 
 impl Capability {
-    /// The first bytes of every capability that a master issues. They are no secret; the other 112
-    /// bits are.
+    /// The first bytes of every capability that a master issues. The prefix is public, and the
+    /// other 112 bits are secret.
     const PREFIX: [u8; 2] = [0xfa, 0x45];
 
-    /// Draws a new capability.
+    /// Generates a new random capability.
     pub fn issue(entropy: &dyn Entropy) -> Self {
         let mut bytes: [u8; 16] = draw(entropy);
         bytes[..Self::PREFIX.len()].copy_from_slice(&Self::PREFIX);
         Self(bytes)
     }
 
-    /// Returns whether it has the form that [`Capability::issue`] gives. This grants nothing. It
-    /// only lets a ZMTP proxy tell a minion that a load balancer sent to the wrong master from a
-    /// peer that sends garbage.
+    /// Returns whether the capability has the prefix that [`Capability::issue`] sets.
+    ///
+    /// This does not grant access. It only lets the ZMTP proxy distinguish a minion that a load
+    /// balancer sent to the wrong master from a peer that sends garbage.
     pub fn is_well_formed(&self) -> bool {
         self.0.starts_with(&Self::PREFIX)
     }
@@ -296,39 +330,51 @@ impl fmt::Debug for Capability {
     }
 }
 
-/// A master's fan-out: one frame to every subscriber at once.
+/// A master's broadcast channel (a ZeroMQ PUB socket in production), which sends each frame to all
+/// subscribed minions.
 pub trait Fanout: Send + Sync + 'static {
-    /// Queues `frame` for every subscriber and returns at once. A subscriber that does not drain is
-    /// cut off.
+    /// Queues `frame` for every subscriber without blocking. A subscriber that does not keep up is
+    /// disconnected.
     fn publish(&self, frame: Bytes);
     /// Lets one connection subscribe with `capability`.
     fn admit(&self, capability: Capability);
-    /// Withdraws `capability`, and cuts the connection that used it.
+    /// Revokes `capability` and closes the connection that subscribed with it.
     fn revoke(&self, capability: Capability);
-    /// Connections that are subscribed now.
+    /// Returns the number of connections that are currently subscribed.
     fn subscribers(&self) -> usize;
-    /// The address it publishes on.
+    /// Returns the address that the fan-out publishes on.
     fn address(&self) -> Address;
 }
 
-/// How minions and masters reach each other: sessions (4506) and the fan-out (4505).
+/// The network layer between minions and masters. It provides two-way session links (port 4506) and
+/// each master's broadcast channel, the fan-out (port 4505).
 #[async_trait::async_trait]
 pub trait Transport: Send + Sync + 'static {
-    /// Opens a session link to a master.
+    /// Opens a session link to the master at `address`.
+    ///
+    /// Fails if the connection cannot be established.
     async fn dial(&self, address: &Address) -> Result<Link, TransportError>;
-    /// Accepts session links from minions.
+    /// Starts listening on `bind` for session links from minions.
+    ///
+    /// Fails if the address cannot be bound.
     async fn listen(&self, bind: &Address) -> Result<Box<dyn Listener>, TransportError>;
-    /// Subscribes to a master's fan-out; every frame it publishes from now on is received, or the
-    /// receiver fails. Frames that were still queued may come before them.
+    /// Subscribes to the fan-out (broadcast channel) of the master at `address`.
+    ///
+    /// The receiver either gets every frame published from now on or returns an error. It may first
+    /// get older frames that were still queued.
+    ///
+    /// Fails if the subscription cannot be established.
     async fn subscribe(
         &self,
         address: &Address,
         capability: Capability,
     ) -> Result<Box<dyn LinkReceiver>, TransportError>;
-    /// Opens a fan-out.
+    /// Opens a master's fan-out (broadcast channel) on `bind`.
+    ///
+    /// Fails if the address cannot be bound.
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError>;
-    /// Returns why the kernel refuses the configured `tcp_congestion`, as a sentence for operators,
-    /// if it does.
+    /// Returns a sentence for operators that explains why the kernel rejects the configured
+    /// `tcp_congestion`, or `None` if it does not.
     fn congestion_refusal(&self) -> Option<String> {
         None
     }
@@ -350,7 +396,7 @@ mod tests {
             assert_eq!(Address::parse(text, Some(7)), Ok(Address::new(host, port)), "{text}");
         }
 
-        for (text, says) in [
+        for (text, reason) in [
             ("[::1:2", "the bracket is not closed"),
             ("[m1]:2", "the brackets hold no IPv6 address"),
             ("[::1]2", "there is text after the bracket"),
@@ -359,7 +405,7 @@ mod tests {
             ("m1", "the port is missing"),
         ] {
             let error = Address::parse(text, None).expect_err(text).to_string();
-            assert!(error.contains(says) && error.contains("write HOST or HOST:PORT"), "{error}");
+            assert!(error.contains(reason) && error.contains("write HOST or HOST:PORT"), "{error}");
         }
     }
 }

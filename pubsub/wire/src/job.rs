@@ -1,4 +1,4 @@
-//! A job, from the operator's intent to each minion's outcome.
+//! Jobs, and the results that minions return for them.
 
 use crate::cast;
 use crate::codec::Encoded;
@@ -14,19 +14,20 @@ use roaring::RoaringBitmap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a master was asked to do and stands for with its signature: everything that a minion acts
-/// on is inside.
+/// A job as signed by the master that accepted it. It contains everything that a minion needs to
+/// run the job, so the signature covers all of it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Job {
-    /// The cluster it belongs to; a minion obeys only its own.
+    /// The cluster that the job belongs to. A minion only runs jobs of its own cluster.
     pub cluster: ClusterId,
-    /// The cluster's generation at that time; a minion refuses a lower one than it has seen.
+    /// The cluster's generation when the job was opened. The generation increases on restore or
+    /// recovery, and a minion rejects a job with a lower generation than it has already seen.
     pub generation: u64,
-    /// The job's name.
+    /// The job id.
     pub jid: JobId,
-    /// The master that accepted it and signed it.
+    /// The master that accepted and signed the job.
     pub master: MasterId,
-    /// `module.function`.
+    /// The function to run, as `module.function`.
     pub function: String,
     /// Positional arguments.
     #[serde(default)]
@@ -34,36 +35,38 @@ pub struct Job {
     /// Keyword arguments.
     #[serde(default)]
     pub keywords: Map,
-    /// The calls that the function makes because its arguments say so. Rights are judged on these
-    /// too, and a minion makes no others.
+    /// The further calls that the arguments imply, such as the function that `mine.send` runs.
+    /// Permissions are checked for these too, and a minion makes no other nested calls.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nested: Vec<Invocation>,
-    /// The files and the pillar that every minion uses for it, at any master and at any time.
+    /// The revisions of the state tree and the pillar tree that every minion uses for this job,
+    /// whenever it runs the job and whichever master it is connected to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revisions: Option<Revisions>,
-    /// What the operator wrote.
+    /// The target expression as the operator wrote it.
     pub target: Target,
-    /// What it was resolved to, once: ordinals of minions.
+    /// The ordinals of the minions that `target` matched. The target is resolved only once.
     #[serde(with = "bitmap")]
     pub targets: RoaringBitmap,
-    /// Ids that the target lists and that no accepted minion had then.
+    /// The ids in a list target that did not belong to an accepted minion when the target was
+    /// resolved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmatched: Vec<MinionId>,
-    /// Who asked.
+    /// The name of the user who submitted the job.
     pub user: String,
-    /// Whether an admin chose its arguments; for a job that applies a plan, those of the plan. Only
-    /// then can they widen a pillar.
+    /// Whether an admin chose the job's arguments. For a job that applies a plan, this refers to
+    /// the plan's arguments. Only an admin's arguments can give a minion additional pillar data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_admin: bool,
-    /// When the master took it.
+    /// The time at which the master accepted the job.
     pub opened: LogicalTime,
-    /// How long after `opened` a minion may still accept it, in milliseconds.
+    /// The time after `opened` during which a minion may still accept the job, in milliseconds.
     pub ttl_ms: u64,
     /// Whether the job runs in a batch. A minion then starts it only after the cluster has
     /// confirmed its slot ([`crate::session::Call::ClaimSlot`]).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub batched: bool,
-    /// The trace that it is a part of, if the client named one.
+    /// The W3C trace that the job belongs to, if the client supplied one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace: Option<TraceParent>,
 }
@@ -77,7 +80,7 @@ impl Statement for Job {
 }
 
 impl Job {
-    /// The function with its arguments.
+    /// Returns a copy of the job's function name and arguments.
     pub fn invocation(&self) -> Invocation {
         Invocation {
             function: self.function.clone(),
@@ -86,23 +89,25 @@ impl Job {
         }
     }
 
-    /// Whether `ordinal` is among the targets.
+    /// Returns whether the job targets the minion with this `ordinal`.
     pub fn is_for(&self, ordinal: Ordinal) -> bool {
         self.targets.contains(ordinal.0)
     }
 
-    /// When acceptance ends.
+    /// Returns the time from which minions may no longer accept the job.
     pub fn expires(&self) -> LogicalTime {
         self.opened.plus(std::time::Duration::from_millis(self.ttl_ms))
     }
 }
 
-/// Bitmaps travel in roaring's portable format.
+/// Serde support for a `RoaringBitmap`, in Roaring's portable binary format.
 pub mod bitmap {
     use roaring::RoaringBitmap;
     use serde::{Deserializer, Serializer};
 
-    /// Writes the portable format.
+    /// Serializes `bitmap` as bytes in Roaring's portable format.
+    ///
+    /// Fails if the serializer does.
     pub fn serialize<S: Serializer>(
         bitmap: &RoaringBitmap,
         serializer: S,
@@ -112,7 +117,9 @@ pub mod bitmap {
         serde_bytes::serialize(&bytes, serializer)
     }
 
-    /// Reads the portable format, checking it.
+    /// Deserializes a bitmap from bytes in Roaring's portable format.
+    ///
+    /// Fails if the bytes are not a valid bitmap.
     pub fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<RoaringBitmap, D::Error> {
@@ -121,30 +128,30 @@ pub mod bitmap {
     }
 }
 
-/// How a job ended on one minion.
+/// The way in which a job ended on one minion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OutcomeKind {
-    /// The function ran to its end; `success` tells how.
+    /// The function ran to completion. [`Outcome::success`] shows whether it succeeded.
     Finished,
-    /// It had been accepted, and a crash took it before it had a result. It was not run again.
+    /// The minion accepted the job, but crashed before it had a result. The job was not run again.
     Interrupted,
-    /// The minion refused it, with the reason in `value`; it did not start.
+    /// The minion refused to start the job. [`Outcome::value`] holds the reason.
     Refused,
 }
 
-/// What one minion returns for one job.
+/// The result of one job on one minion.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// How it ended.
+    /// Whether the job finished, was interrupted or was refused.
     pub kind: OutcomeKind,
-    /// Whether the function says it worked.
+    /// Whether the function reported success.
     pub success: bool,
-    /// Exit code, 0 for success.
+    /// The exit code, which is 0 on success.
     pub retcode: i32,
-    /// What the function returned, or the reason.
+    /// The function's return value, or the reason why the job did not finish.
     pub value: Value,
-    /// How long it ran, in milliseconds.
+    /// The run time of the function, in milliseconds.
     pub duration_ms: u64,
 }
 
@@ -152,16 +159,18 @@ impl Encoded for Outcome {
     const KIND: u8 = 11;
 }
 
-/// One part of an encoded [`Outcome`], as it travels and is recorded. Most outcomes have one part.
+/// One part of an encoded job result ([`Outcome`]). Results are sent and written to the Raft log in
+/// parts. Most results have only one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReturnPart {
-    /// Which job.
+    /// The job that the result belongs to.
     pub jid: JobId,
-    /// This part's number, from 0.
+    /// The zero-based index of this part.
     pub part: u16,
-    /// How many parts there are, at least 1.
+    /// The total number of parts, at least 1.
     pub parts: u16,
-    /// BLAKE3 of the whole encoded outcome: parts of two runs never mix.
+    /// The BLAKE3 hash of the complete encoded outcome. It prevents parts from two runs of the job
+    /// from being mixed.
     #[serde(with = "serde_bytes")]
     pub digest: [u8; 32],
     /// This part's bytes, at most [`crate::limits::RETURN_PART_BYTES_MAX`].
@@ -169,18 +178,21 @@ pub struct ReturnPart {
     pub body: Vec<u8>,
 }
 
-/// Why an outcome cannot be sent.
+/// The error for a job result that exceeds the size limit and cannot be sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the return has {len} bytes, the limit is {max}")]
 pub struct ReturnTooLarge {
-    /// Encoded length, in bytes.
+    /// The encoded length of the result, in bytes.
     pub len: usize,
     /// The limit, in bytes.
     pub max: usize,
 }
 
 impl ReturnPart {
-    /// Cuts `outcome` into parts.
+    /// Encodes `outcome` and splits it into parts of at most
+    /// [`crate::limits::RETURN_PART_BYTES_MAX`] bytes.
+    ///
+    /// Fails if the encoded outcome is longer than [`crate::limits::RETURN_BYTES_MAX`].
     pub fn split(jid: JobId, outcome: &Outcome) -> Result<Vec<Self>, ReturnTooLarge> {
         use crate::limits::{RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX};
 
@@ -192,82 +204,85 @@ impl ReturnPart {
         let digest = *blake3::hash(&bytes).as_bytes();
         let chunks: Vec<&[u8]> = bytes.chunks(RETURN_PART_BYTES_MAX).collect();
         let parts = cast::saturating::<u16>(chunks.len());
-        let cut = |(part, body): (usize, &&[u8])| Self {
+        let to_part = |(part, body): (usize, &&[u8])| Self {
             jid,
             part: cast::saturating::<u16>(part),
             parts,
             digest,
             body: body.to_vec(),
         };
-        Ok(chunks.iter().enumerate().map(cut).collect())
+        Ok(chunks.iter().enumerate().map(to_part).collect())
     }
 }
 
-/// What the truth answered to a recorded return. Every one of these lets the minion forget it.
+/// The state machine's verdict on a part of a job return. After any of these verdicts, the minion
+/// does not need to send the part again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Recorded {
-    /// It is the minion's answer.
+    /// The return is complete and has been stored as the minion's result for the job.
     Committed,
-    /// A part was kept; more are missing.
+    /// The part has been stored, but other parts of the return are still missing.
     Part,
-    /// The same answer was recorded before.
+    /// The same return had already been stored.
     Duplicate,
-    /// A different answer was recorded before; this one is kept beside it.
+    /// A different return had already been stored. This return is stored alongside it.
     Conflict,
-    /// The job's record is gone; the answer is kept under its jid.
+    /// The job's record no longer exists. The return is stored under its jid anyway.
     Orphan,
-    /// The minion was not among the targets.
+    /// The job does not target this minion.
     Untargeted,
 }
 
-/// Where one targeted minion stands. It is in exactly one of these at any time.
+/// The progress of a job on one targeted minion. A minion is in exactly one of these stages at any
+/// time.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Progress {
-    /// May accept it, and has not yet.
+    /// The minion may accept the job, but has not done so yet.
     Waiting,
-    /// Has it on its disk, and runs it or is about to.
+    /// The minion has written the job to its disk, and is running it or about to run it.
     Accepted,
-    /// Returned, and the function worked.
+    /// The minion returned, and the function succeeded.
     Returned,
-    /// Returned, and the function failed.
+    /// The minion returned, and the function failed.
     Failed,
-    /// Crashed in the middle.
+    /// The minion crashed while running the job.
     Interrupted,
-    /// Did not accept it in time.
+    /// The minion did not accept the job in time.
     Expired,
-    /// Its key was deleted or rejected while it owed an answer.
+    /// The minion's key was deleted or rejected before the minion returned.
     Unreachable,
-    /// The cluster was restored from a backup or recovered while it owed an answer: no master
-    /// offers it the job any more.
+    /// The cluster was restored from a backup or recovered before the minion returned. No master
+    /// offers the job to the minion any more.
     Cancelled,
-    /// Its turn has not come: the job goes to so many minions at a time.
+    /// The job runs in a batch, and the minion is waiting for a free slot.
     Held,
-    /// Its turn never came: another minion failed, and the job was to end there.
+    /// The minion never got a slot in the batch, because another minion failed and `failhard` was
+    /// set.
     Skipped,
-    /// The job was ended before it had accepted it.
+    /// The job was killed before the minion accepted it.
     Killed,
-    /// A newer deployment took the place of this one before the minion had accepted it.
+    /// A newer deployment replaced this job before the minion accepted it.
     Superseded,
 }
 
-/// One minion's recorded answer.
+/// The stored return of one minion for one job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReturnRecord {
-    /// Which job.
+    /// The job that the return belongs to.
     pub jid: JobId,
-    /// Which minion.
+    /// The minion that sent the return.
     pub minion: MinionId,
-    /// Its number.
+    /// The minion's ordinal (its sequential number in the cluster).
     pub ordinal: Ordinal,
-    /// What it returned.
+    /// The result of the job on the minion.
     pub outcome: Outcome,
-    /// The master that carried it into the log.
+    /// The master that proposed the return to the Raft log.
     pub via: MasterId,
-    /// When it was recorded.
+    /// The cluster time at which the return was stored.
     pub recorded: LogicalTime,
 }
 
@@ -276,6 +291,7 @@ mod tests {
     use super::*;
     use crate::limits::{RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX};
 
+    /// Returns a successful outcome whose value is a string of `len` bytes.
     fn outcome(len: usize) -> Outcome {
         Outcome {
             kind: OutcomeKind::Finished,

@@ -1,4 +1,4 @@
-//! Minion keys and what the operator decided about them.
+//! Minion keys and their acceptance status.
 
 use crate::crypto::{Fingerprint, PublicKey};
 use crate::id::{MinionId, Ordinal};
@@ -6,10 +6,11 @@ use crate::time::LogicalTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What operators read of a cloned minion.
+/// The status text that operators see for a cloned minion (two machines that use the same key).
 pub const CLONED: &str = "cloned: two machines worked under its key, and its jobs wait";
 
-/// What operators do about a cloned minion.
+/// Returns instructions that tell an operator how to fix the cloned `minion` (two machines that use
+/// the same key).
 pub fn remedy_for_clone(minion: &MinionId) -> String {
     format!(
         "stop the minion on the copy and remove its data directory; \
@@ -17,56 +18,56 @@ pub fn remedy_for_clone(minion: &MinionId) -> String {
     )
 }
 
-/// What was decided about a key. The names on the wire are Salt's.
+/// The acceptance status of a minion key. The serialized names are the same as in Salt.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum KeyState {
-    /// The minion may work.
+    /// The key is accepted, so the minion may connect and run jobs.
     Accepted,
-    /// A second key came for an id that belongs to another one: impersonation, or a reinstalled
-    /// machine.
+    /// The key was submitted for a minion id that already has a different key. This indicates
+    /// impersonation or a reinstalled machine.
     Denied,
-    /// Waits for an operator ("unaccepted").
+    /// The key is waiting for an operator's decision ("unaccepted" in Salt).
     Pending,
-    /// Remembered and refused.
+    /// The key was rejected. It stays on record, and the minion is refused.
     Rejected,
 }
 
-impl KeyState {}
-
-/// One key as the truth holds it. An id has at most one key that is not denied.
+/// A minion key as stored in the replicated state. Each minion id has at most one key that is not
+/// denied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRecord {
-    /// Whose it says it is.
+    /// The minion id that the key was submitted for.
     pub minion: MinionId,
-    /// The key.
+    /// The minion's public key.
     pub public_key: PublicKey,
-    /// What was decided.
+    /// The acceptance status of the key.
     pub state: KeyState,
-    /// The minion's number, from its first acceptance on.
+    /// The minion's ordinal (its sequential number), assigned when the key is first accepted.
     #[serde(default)]
     pub ordinal: Option<Ordinal>,
-    /// When it was first submitted.
+    /// The time at which the key was first submitted.
     pub submitted: LogicalTime,
-    /// The address that it came from, or the /64 network of an IPv6 one, if the master knew.
+    /// The address that the key was submitted from (for IPv6, its /64 network), if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
-    /// When the last decision was made.
+    /// The time of the latest decision about the key.
     #[serde(default)]
     pub decided: Option<LogicalTime>,
-    /// Which operator decided.
+    /// The operator who made the latest decision.
     #[serde(default)]
     pub decided_by: Option<String>,
-    /// When two agents were found at work under this key. Its jobs wait until an operator accepts
-    /// it again, or deletes it.
+    /// The time at which two minion processes were found running with this key. The minion's jobs
+    /// are on hold until an operator accepts the key again or deletes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloned: Option<LogicalTime>,
 }
 
 impl KeyRecord {
-    /// What people compare with `saltern-minion fingerprint`.
+    /// Returns the key's fingerprint, which operators compare with the output of
+    /// `saltern-minion fingerprint`.
     pub fn fingerprint(&self) -> Fingerprint {
         self.public_key.fingerprint()
     }

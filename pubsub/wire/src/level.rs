@@ -1,27 +1,28 @@
-//! The feature level: what every master of a cluster is known to understand.
+//! The feature level, which identifies the features that every master of a cluster supports.
 //!
-//! ```text
-//!   a build has a level ([`LEVEL`]) ─▶ masters tell theirs to each other ─▶ every voter has it ─▶ the leader raises the cluster's
-//! ```
+//! Each build has a level ([`LEVEL`]), and masters report their levels to each other. Once every
+//! voter supports a higher level, the leader raises the cluster's level.
 //!
-//! **Invariants.** The cluster's level is part of the truth and never falls. A command, a field or
-//! a setting that came with level N is written only while the cluster stands at N or above, so that
-//! a master of an older build never meets what it does not know while it may vote. A build below
-//! the cluster's level refuses to start and to join, in words that name both.
+//! The cluster's level is part of the replicated state and never decreases. A command, field or
+//! setting that was introduced in level N is written only if the cluster's level is at least N. So
+//! a voter that runs an older build never encounters data that it cannot read. A build below the
+//! cluster's level refuses to start or join, with an error that names both levels.
 //!
-//! Until the first release there is one level, and formats change freely.
+//! Until the first release there is only one level, and formats may change freely.
 
 use serde::{Deserialize, Serialize};
 
-/// The level of a state in which no cluster has been bootstrapped yet.
+/// The feature level of the replicated state before the cluster has been bootstrapped.
 pub const LEVEL_NOT_BOOTSTRAPPED: u32 = 0;
 
-/// The newest level that this build understands. It rises by one with the first change after a
-/// release that an older build could not read or would not apply alike.
+/// The newest feature level that this build supports.
+///
+/// Increment it with the first change after a release that an older build could not read, or would
+/// apply differently.
 pub const LEVEL: u32 = 1;
 
-/// Something that came from a newer build than this one. Nothing is wrong with it, and nothing is
-/// lost.
+/// The error for data that was written by a newer version of Saltern. The data is not corrupt, and
+/// nothing is lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error(
     "{what} is of a newer version of Saltern: it needs {needs}, \
@@ -30,28 +31,31 @@ pub const LEVEL: u32 = 1;
      and start it again"
 )]
 pub struct Newer {
-    /// What was met, with its place.
+    /// A description of the data and its location.
     pub what: String,
-    /// What it needs, e.g. `feature level 3` or `format version 2`.
+    /// The version that the data requires, such as `feature level 3` or `format version 2`.
     pub needs: String,
-    /// The newest of that sort that this build knows.
+    /// The newest such level or version that this build supports.
     pub known: String,
-    /// This build's version.
+    /// The version of this program.
     pub program: String,
 }
 
 impl Newer {
-    /// Of a feature level.
+    /// Creates the error for the data `what`, which requires the feature level `needs`.
     pub fn level(what: impl Into<String>, needs: u32) -> Self {
         Self::of(what, format!("feature level {needs}"), format!("level {LEVEL}"))
     }
 
-    /// Of a format of bytes.
+    /// Creates the error for the data `what`, which has the format version `needs`, while this
+    /// build reads only versions up to `known`.
     pub fn format(what: impl Into<String>, needs: u8, known: u8) -> Self {
         Self::of(what, format!("format version {needs}"), format!("version {known}"))
     }
 
-    /// Of whatever has no number: `needs` says what it is.
+    /// Creates the error for the data `what` from free-form texts, for a requirement that has no
+    /// version number. `needs` describes the requirement, and `known` describes what this build
+    /// supports.
     pub fn of(what: impl Into<String>, needs: impl Into<String>, known: impl Into<String>) -> Self {
         let program = env!("CARGO_PKG_VERSION").into();
         Self { what: what.into(), needs: needs.into(), known: known.into(), program }
@@ -66,11 +70,11 @@ mod tests {
     fn what_is_newer_is_named_with_both_versions_and_the_remedy() {
         let text = Newer::level("the state", LEVEL + 1).to_string();
         let needs = format!("feature level {}", LEVEL + 1);
-        let knows = format!("level {LEVEL}");
+        let known = format!("level {LEVEL}");
         for part in [
             "the state",
             &needs,
-            &knows,
+            &known,
             env!("CARGO_PKG_VERSION"),
             "Nothing is damaged",
             "install a version",

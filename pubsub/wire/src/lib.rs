@@ -1,41 +1,45 @@
 //! Every message, record and name that crosses a process boundary in Saltern.
 //!
 //! ```text
-//!            ids, time, limits            the words
-//!   target · job · key · mine · event     the nouns
-//!   access                                who may do what: roles, grants, tokens
-//!   agent                                 what a running minion says of itself; how clones are noticed
-//!   config                                lists of servers, and keys of Salt's files
-//!   trace                                 W3C trace context
-//!   files                                 revisions of files and pillar, as git objects
-//!   catalog                               the execution functions, with their parameters and flags
-//!   function                              calls of functions, and how typed words become arguments
-//!   value                                 how deep values may nest, and which letters are shown by number
-//!   audit                                 who did what, each entry bound to the one before it
-//!   master · session · fanout · api       the conversations: master⇄minion, master→all minions, master⇄operator
-//!   pillar                                what masters tell one minion alone: pillar, labels, secrets
-//!   fetch                                 the revisions of a job, and how a minion reads their files
-//!   state_result                          the result of one state, in Salt's shape
-//!   profile                               how far apart masters may be
-//!   batch                                 how a job goes to so many minions at a time
-//!   cast                                  integer conversions that saturate
-//!   codec                                 {version, kind, body}: how all of them become bytes
-//!   freshness                             that a master list is the newest one
-//!   crypto/{identity, handshake, seal}    who said it, and who may read it
-//!   crypto/threshold                      one key that several masters hold in shares
-//!   archive                               a whole truth in one file: backups
-//!   io                                    the traits of the edges: clock, entropy, transport, disk
-//!   level                                 which of all this every master of a cluster understands
-//!   testing                               fault points, planted bugs, fuzzing and support for the swarm
+//!   id, time, limits    identifiers, cluster time and size limits
+//!   target, job         target expressions, jobs and their returns
+//!   key, mine, event    minion keys, the mine and events
+//!   access              authorization: roles, grants and tokens
+//!   agent               the status of a running minion, and clone detection
+//!   config              the syntax of lists in configuration files
+//!   trace               W3C trace context
+//!   files               revisions of files and pillar, as git objects
+//!   catalog             the execution functions, with their parameters and flags
+//!   function            function calls, and the parsing of command-line arguments
+//!   value               nesting limits for values, and escaping of hidden characters
+//!   audit               the hash-chained audit log
+//!   master, session     the master list, and messages between a master and one minion
+//!   fanout              messages that a master broadcasts to all of its minions
+//!   api                 requests and responses between an operator and a master
+//!   pillar              data that is private to one minion: pillar, labels and secrets
+//!   fetch               the revisions of a job, and requests for their files
+//!   state_result        the result of one state, in Salt's format
+//!   profile             timing profiles for the latency between masters
+//!   batch               jobs that run on a limited number of minions at a time
+//!   cast                saturating integer conversions
+//!   codec               the binary encoding: version, kind and body
+//!   freshness           the proof that a master list is the newest
+//!   crypto              signatures, encryption, and a key shared among several masters
+//!   handshake           authentication at the start of a session
+//!   archive             the backup format: all replicated state in one file
+//!   io                  traits for the clock, randomness, network and disk
+//!   level               the features that every master of a cluster supports
+//!   testing             fault points, planted bugs, fuzzing and simulated fleets
 //! ```
 //!
-//! **Invariants.** Nothing here (except [`testing`], in tests) performs I/O, starts a task, reads a
-//! clock or draws a random number: callers bring all of that as arguments. Whatever parses bytes
-//! from outside bounds them by [`limits`] first and returns an error that names the offending
-//! value. A type whose name ends in `Id` is valid once it exists.
+//! Nothing in this crate performs I/O, starts a task, reads a clock or draws a random number
+//! (except [`testing`], in tests). Callers pass all of that in as arguments. Every parser of
+//! untrusted bytes first checks them against [`limits`], and returns an error that names the
+//! offending value. A type whose name ends in `Id` is validated on construction, so every instance
+//! is valid.
 //!
-//! **It refuses** to know about tokio, sockets, RocksDB or Raft. If a type needs one of those, it
-//! lives in a crate above.
+//! This crate does not depend on tokio, sockets, RocksDB or Raft. A type that needs any of them
+//! belongs in a higher-level crate.
 
 pub mod access;
 pub mod agent;
@@ -84,9 +88,10 @@ pub use id::{ClusterId, JobId, LogIndex, MasterId, MinionId, Ordinal, RequestId}
 pub use state_result::StateResult;
 pub use time::LogicalTime;
 
-/// A value as the operator sees it: arguments of a job, a minion's return, a grain. Object order is
-/// preserved.
+/// A JSON value, such as a job argument, a minion's return or a grain. Objects preserve the order
+/// of their keys.
 pub use serde_json::Value;
 
-/// An ordered JSON object: grains of one minion, keyword arguments of one call.
+/// A JSON object with ordered keys, such as the grains of a minion or the keyword arguments of a
+/// call.
 pub type Map = serde_json::Map<String, Value>;

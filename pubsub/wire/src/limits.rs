@@ -1,165 +1,185 @@
-//! Every bound of the wire, with the reason for its size. A bound that is not here does not exist.
+//! The size and time limits of Saltern's protocols, with the reasons for their values. Every such
+//! limit belongs in this module.
 
-/// Longest minion id, in bytes: the limit of a DNS name, which is what most ids are.
+/// The maximum length of a minion id, in bytes. This is the limit for DNS names, which most ids
+/// are.
 pub const MINION_ID_BYTES_MAX: usize = 253;
 
-/// Largest Noise message, in bytes; fixed by the Noise specification, revision 34, section 3.
+/// The maximum size of a Noise message, in bytes, as set by the Noise specification (revision 34,
+/// section 3).
 pub const NOISE_MESSAGE_BYTES_MAX: usize = 65_535;
 
-/// Largest plain text in one Noise message: the limit above less the 16-byte tag of AES-GCM.
+/// The maximum size of the plaintext in one Noise message, in bytes. This is
+/// [`NOISE_MESSAGE_BYTES_MAX`] minus the 16-byte AES-GCM tag.
 pub const NOISE_BODY_BYTES_MAX: usize = NOISE_MESSAGE_BYTES_MAX - 16;
 
-/// Largest session message after its chunks are joined, in bytes: one part of a return plus its
-/// envelope, or the facts of one minion, with room for a master list.
+/// The maximum size of a session message after its chunks are joined, in bytes. It fits one part of
+/// a return with its envelope, the grains of one minion, or a master list.
 pub const SESSION_MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 
-/// Largest part of a return, in bytes. Parts keep a log entry below [`LOG_ENTRY_BYTES_MAX`], so
-/// that one large return cannot delay a key revocation behind it.
+/// The maximum size of one part of a job return, in bytes. Splitting returns keeps Raft log entries
+/// below [`LOG_ENTRY_BYTES_MAX`], so that a large return cannot delay a key revocation queued
+/// behind it.
 pub const RETURN_PART_BYTES_MAX: usize = 256 * 1024;
 
-/// Largest return of one minion for one job, in bytes, over all of its parts.
+/// The maximum total size of one minion's return for one job, in bytes.
 pub const RETURN_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Largest encoded command in the replicated log, in bytes.
+/// The maximum size of an encoded command in the Raft log, in bytes.
 pub const LOG_ENTRY_BYTES_MAX: usize = 512 * 1024;
 
-/// Most returns that one log entry carries: enough to amortise an fsync, few enough to apply in
-/// about a millisecond.
+/// The maximum number of job returns in one Raft log entry. This is enough to amortise an fsync,
+/// and few enough to apply in about a millisecond.
 pub const RETURNS_PER_ENTRY_MAX: usize = 512;
 
-/// Most bytes of returns that one log entry carries.
+/// The maximum total size of the job returns in one Raft log entry, in bytes.
 pub const RETURN_BATCH_BYTES_MAX: usize = 256 * 1024;
 
-/// Bytes of returns that a minion may have unanswered at its master without having been given
-/// credit for them: dozens of ordinary ones. All the minions of a master together stay below half
-/// of what its inbox holds.
+/// The flow-control window for job returns, in bytes: the amount of unacknowledged returns that a
+/// minion may send to its master without asking for credit.
+///
+/// It fits dozens of ordinary returns. The windows of all minions of a master add up to less than
+/// half the capacity of the master's queue of returns.
 pub const RETURN_WINDOW_BYTES: usize = 16 * 1024;
 
-/// What a part of a return weighs beyond its body, in bytes, where returns are counted: jid, digest
-/// and field names.
+/// The number of bytes added to the body of each return part when the size of returns is counted.
+/// It accounts for the jid, the digest and the field names.
 pub const RETURN_PART_OVERHEAD_BYTES: usize = 128;
 
-/// Largest fan-out frame on port 4505, in bytes, sealed and signed.
+/// The maximum size of a broadcast frame on the fan-out (port 4505) after encryption and signing,
+/// in bytes.
 pub const FANOUT_FRAME_BYTES_MAX: usize = 512 * 1024;
 
-/// Largest encoded job (function, arguments, target expression), in bytes. It has to fit a fan-out
-/// frame with its targets.
+/// The maximum size of an encoded job (function, arguments and target expression), in bytes. The
+/// job and its set of targeted minions must fit into one fan-out frame.
 pub const JOB_BYTES_MAX: usize = 256 * 1024;
 
-/// Largest set of grains that one minion may report, encoded, in bytes.
+/// The maximum encoded size of the grains that one minion may report, in bytes.
 pub const FACTS_BYTES_MAX: usize = 256 * 1024;
 
-/// Largest mine value of one minion and function, encoded, in bytes.
+/// The maximum encoded size of one minion's mine value for one function, in bytes.
 pub const MINE_VALUE_BYTES_MAX: usize = 256 * 1024;
 
-/// How deep arguments, returns, grains and mine values may nest. Half of what readers of JSON take
-/// (128), which find them wrapped in answers, events and pages.
+/// The maximum nesting depth of arguments, grains and mine values, and the basis of
+/// [`RETURN_DEPTH_MAX`]. It is half the depth that JSON parsers accept (128), because responses,
+/// events and pages wrap these values in further levels.
 pub const VALUE_DEPTH_MAX: usize = 64;
 
-/// How deep a return may nest: functions answer with what they were given, wrapped in something of
-/// their own.
+/// The maximum nesting depth of a job return. It exceeds [`VALUE_DEPTH_MAX`] because a function may
+/// return its arguments wrapped in a structure of its own.
 pub const RETURN_DEPTH_MAX: usize = VALUE_DEPTH_MAX + 16;
 
-/// Longest function name (`module.function`), in bytes.
+/// The maximum length of a function name (`module.function`), in bytes.
 pub const FUNCTION_NAME_BYTES_MAX: usize = 128;
 
-/// Longest target expression, in bytes: a `-L` list of a few thousand names fits.
+/// The maximum length of a target expression, in bytes. It fits a `-L` list of a few thousand
+/// minion ids.
 pub const TARGET_BYTES_MAX: usize = 64 * 1024;
 
-/// Longest single glob in a target, in bytes: four times a minion id, for sets and for values of
-/// grains.
+/// The maximum length of a single glob in a target, in bytes. It is four times the length of a
+/// minion id, to allow for character sets and grain values.
 pub const TARGET_GLOB_BYTES_MAX: usize = 1024;
 
-/// Most steps that one request may spend on compiling and matching targets. That is 5,000 for each
-/// of 10,000 minions, or some hundred globs.
+/// The maximum number of steps that one request may spend on compiling and matching targets. With
+/// 10,000 minions this is 5,000 steps per minion, enough for on the order of a hundred globs.
 pub const TARGET_STEPS_MAX: u64 = 50_000_000;
 
-/// Most memory for the compiled target of one request, in bytes. The longest list of ids takes
-/// about a tenth of it.
+/// The maximum memory for the compiled target of one request, in bytes. The longest possible list
+/// of ids needs about a tenth of it.
 pub const TARGET_MEMORY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Most nested parentheses in a compound target: the parser recurses.
+/// The maximum depth of parentheses in a compound target. It is limited because the parser is
+/// recursive.
 pub const TARGET_DEPTH_MAX: usize = 32;
 
-/// Largest message between two masters, in bytes: one log entry of the largest size many times over
-/// (append entries carry several), or one chunk of a snapshot file.
+/// The maximum size of a message between two masters, in bytes. It fits many log entries of the
+/// maximum size (an AppendEntries request carries several), or one chunk of a snapshot file.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Largest chunk of a snapshot file in one message, in bytes.
+/// The maximum size of a snapshot file chunk in one message, in bytes.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1024 * 1024;
 
-/// Largest body of an operator's HTTP request, in bytes.
+/// The maximum size of the body of an HTTP API request, in bytes.
 pub const API_BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// Longest operator or master name, in bytes.
+/// The maximum length of the name of an operator or a master, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
 
-/// Time that a peer has to finish its ZMTP greeting and the session handshake, in milliseconds.
+/// The time allowed for a peer to complete its ZMTP greeting and the session handshake, in
+/// milliseconds.
 pub const HANDSHAKE_TIMEOUT_MS: u64 = 5_000;
 
-/// Most masters in a master list. Voters are 3 or 5; the rest are learners in further sites.
+/// The maximum number of masters in a master list. Three or five of them are voters, and the rest
+/// are learners at additional sites.
 pub const MASTERS_MAX: usize = 32;
 
-/// Most pending (unaccepted) keys that the cluster remembers: a stranger must not fill the disks.
+/// The maximum number of pending (unaccepted) keys that the cluster stores. It prevents an
+/// unauthenticated peer from filling the disks.
 pub const PENDING_KEYS_MAX: u32 = 10_000;
 
-/// Denied keys kept beside an id: enough to see an impersonation, too few to fill a disk.
+/// The maximum number of denied keys stored per minion id. This is enough to notice an
+/// impersonation attempt, but too few to fill a disk.
 pub const DENIED_KEYS_PER_ID_MAX: usize = 4;
 
-/// Most jobs that may be open at one time.
+/// The maximum number of jobs that may be open (waiting for returns) at the same time.
 pub const OPEN_JOBS_MAX: u32 = 10_000;
 
-/// Most files of a revision, and most directories: masters and minions list them in memory.
+/// The maximum number of files, and also of directories, in a revision of the file tree. It is
+/// limited because masters and minions hold the listing in memory.
 pub const TREE_FILES_MAX: usize = 100_000;
 
-/// Largest file of a revision, in bytes.
+/// The maximum size of one file in a revision of the file tree, in bytes.
 pub const FILE_BYTES_MAX: u64 = 1 << 30;
 
-/// Most bytes that the files of a revision have together.
+/// The maximum total size of the files in a revision of the file tree, in bytes.
 pub const TREE_BYTES_MAX: u64 = 10 << 30;
 
-/// Size of a master's repository, in bytes, from which it takes no more pushes.
+/// The size of a master's git repository at which the master stops accepting pushes, in bytes.
 pub const REPOSITORY_BYTES_MAX: u64 = 20 << 30;
 
-/// Largest git object that is read into memory, in bytes: one directory with the most files and the
-/// longest names fits.
+/// The maximum size of a git object that is read into memory, in bytes. It fits a directory with
+/// the maximum number of files and the longest file names.
 pub const OBJECT_BYTES_MAX: u64 = 32 << 20;
 
-/// Most names along a path in a revision: walks of trees recurse.
+/// The maximum number of components of a path in a revision. It is limited because tree walks are
+/// recursive.
 pub const TREE_DEPTH_MAX: usize = 64;
 
-/// Longest path in a revision, in bytes. It leaves room for a cache directory before it within
-/// Linux's 4,096.
+/// The maximum length of a path in a revision, in bytes. It leaves space for the prefix of a cache
+/// directory within Linux's limit of 4,096 bytes.
 pub const PATH_BYTES_MAX: usize = 1024;
 
-/// Longest name of a file, in bytes, as on Linux.
+/// The maximum length of a file name, in bytes, as on Linux.
 pub const FILE_NAME_BYTES_MAX: usize = 255;
 
-/// Largest pillar of one minion with its secrets, encoded, in bytes: master and minion hold it in
-/// memory several times.
+/// The maximum encoded size of one minion's pillar including its secrets, in bytes. It is limited
+/// because the master and the minion each hold several copies in memory.
 pub const PILLAR_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Largest part of a pillar in one reply, in bytes.
+/// The maximum size of the part of a pillar that is sent in one reply, in bytes.
 pub const PILLAR_PART_BYTES_MAX: usize = 256 * 1024;
 
-/// Most secrets: every master holds all of them in memory.
+/// The maximum number of secrets in a cluster. It is limited because every master holds them all in
+/// memory.
 pub const SECRETS_MAX: usize = 4096;
 
-/// Shortest secret, in characters: replacing a shorter one in every return would garble other text.
+/// The minimum length of a secret, in characters. Secrets are masked in every job return, and
+/// masking a shorter string would garble unrelated text.
 pub const SECRET_CHARS_MIN: usize = 8;
 
-/// Largest secret, in bytes: a private key with its chain of certificates.
+/// The maximum size of a secret, in bytes. It fits a private key with its certificate chain.
 pub const SECRET_BYTES_MAX: usize = 32 * 1024;
 
-/// Most labels of one minion.
+/// The maximum number of labels on one minion.
 pub const LABELS_MAX: usize = 64;
 
-/// Longest name or value of a label, and longest name of a secret, in bytes.
+/// The maximum length of a label's name or value, and of a secret's name, in bytes.
 pub const LABEL_BYTES_MAX: usize = 128;
 
-/// Most bytes of files in one session message: pings and jobs wait behind it.
+/// The maximum amount of file content in one session message, in bytes. It is limited because pings
+/// and jobs queue behind the message.
 pub const FETCH_PART_BYTES_MAX: usize = 256 * 1024;
 
-/// Most objects that a minion asks for in one message: with the longest paths the question is as
-/// long as its answer.
+/// The maximum number of git objects that a minion may request in one message. With paths of the
+/// maximum length, the request is then as large as the largest response.
 pub const OBJECTS_PER_READ_MAX: usize = 256;

@@ -8,18 +8,18 @@ use crate::io::Address;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Says that a key belongs to a master of a cluster; signed by the cluster CA.
+/// A statement that a public key belongs to a master of a cluster. The cluster's CA signs it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
-    /// Which cluster.
+    /// The cluster that the master belongs to.
     pub cluster: ClusterId,
-    /// Which master.
+    /// The id of the master.
     pub master: MasterId,
-    /// Its name, for people.
+    /// The human-readable name of the master.
     pub name: String,
-    /// Its identity.
+    /// The master's public identity key.
     pub public_key: PublicKey,
-    /// The cluster's generation when it was issued.
+    /// The cluster's generation when the certificate was issued.
     pub generation: u64,
 }
 
@@ -31,22 +31,25 @@ impl Statement for Certificate {
     const CONTEXT: &'static str = "saltern master certificate";
 }
 
-/// Where a master is reached.
+/// The network addresses of a master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Endpoints {
-    /// The fan-out, by default port 4505.
+    /// The address from which the master broadcasts to minions (the fan-out). The default port is
+    /// 4505.
     pub fanout: Address,
-    /// Sessions, by default port 4506.
+    /// The address for minion sessions. The default port is 4506.
     pub session: Address,
-    /// Other masters, by default port 4510.
+    /// The address for connections from other masters. The default port is 4510.
     pub mesh: Address,
-    /// Operators, by default port 4511.
+    /// The address of the HTTP API for operators. The default port is 4511.
     pub api: Address,
 }
 
 impl Endpoints {
-    /// A host that ends in `.saltern`. Masters know each other by such names in TLS: with one in
-    /// its certificate, a master would pass for another.
+    /// Returns the first host among these addresses that ends in `.saltern`, if any.
+    ///
+    /// Such names are reserved, because masters identify each other by them in TLS. A master with
+    /// such a host in its certificate could impersonate another master.
     pub fn reserved_host(&self) -> Option<&str> {
         let mut hosts =
             [&self.fanout, &self.session, &self.mesh, &self.api].into_iter().map(Address::host);
@@ -54,32 +57,34 @@ impl Endpoints {
     }
 }
 
-/// Where a master stands in its life.
+/// The lifecycle stage of a master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MasterState {
-    /// Has a certificate and catches up.
+    /// The master has a certificate and is catching up with the Raft log.
     Joining,
-    /// Votes (or serves as a learner), publishes and takes sessions.
+    /// The master is a voter or a learner, publishes jobs and accepts minion sessions.
     Active,
-    /// Gives its minions away.
+    /// The master is moving its minions to other masters.
     Draining,
 }
 
-/// Which part of the group an operator wants a master to take. The leader brings the group there,
-/// as far as there is room.
+/// The Raft role that an operator has requested for a master. The leader changes the membership to
+/// match, as far as the limit on voters allows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// Votes as soon as it has caught up, while there are fewer voters than there may be.
+    /// The master becomes a voter once it has caught up, provided that there are fewer than
+    /// [`VOTERS_MAX`] voters.
     #[default]
     Voter,
-    /// Receives the log, publishes, takes sessions and serves reads; never votes.
+    /// The master never votes. It replicates the log, publishes jobs, accepts minion sessions and
+    /// serves reads.
     Learner,
 }
 
 impl Role {
-    /// Whether it is the part that every master takes unless an operator decides otherwise.
+    /// Returns whether this is the default role, `Voter`, which is omitted when serializing.
     fn is_ordinary(&self) -> bool {
         *self == Self::Voter
     }
@@ -88,62 +93,66 @@ impl Role {
 /// One master in the master list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterRecord {
-    /// Its number, never reused.
+    /// The master's Raft node id, which is never reused.
     pub id: MasterId,
-    /// Its name, unique in the cluster.
+    /// The master's name, which is unique in the cluster.
     pub name: String,
-    /// Where it stands.
+    /// The master's lifecycle stage.
     pub state: MasterState,
-    /// Where it is reached.
+    /// The master's network addresses.
     pub endpoints: Endpoints,
-    /// A failure domain of the size of a country.
+    /// The master's region: a failure domain about the size of a country.
     pub region: String,
-    /// A failure domain of the size of a building.
+    /// The master's zone: a failure domain about the size of a building.
     pub zone: String,
-    /// Its share of minions relative to others of its tier; 100 is ordinary.
+    /// The master's share of minions, relative to other masters that are equally close to those
+    /// minions. The default is 100.
     pub weight: u32,
-    /// Its certificate.
+    /// The master's certificate, signed by the cluster's CA.
     pub certificate: Signed<Certificate>,
-    /// The certified key again, so that readers need not open the certificate each time.
+    /// A copy of the key in `certificate`, so that readers do not have to decode the certificate
+    /// each time.
     pub public_key: PublicKey,
-    /// Which part of the group it is to take.
+    /// The Raft role requested for the master.
     #[serde(default, skip_serializing_if = "Role::is_ordinary")]
     pub role: Role,
 }
 
-/// All masters; signed by the cluster CA. Minions keep the newest they have seen and obey only
-/// masters in it.
+/// The list of all masters of a cluster, signed by the cluster's CA. A minion stores the newest
+/// list that it has seen, and obeys only the masters in that list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterList {
-    /// Which cluster.
+    /// The cluster that the masters belong to.
     pub cluster: ClusterId,
-    /// Rises on restore and recovery, and fences every master of an older one.
+    /// The cluster's generation. It increases on restore and recovery, which fences off all masters
+    /// of older generations.
     pub generation: u64,
-    /// Rises with every change within a generation.
+    /// The version of the list. It increases with every change within a generation.
     pub version: u64,
-    /// The masters, by id.
+    /// The masters, ordered by id.
     pub masters: Vec<MasterRecord>,
-    /// Clusters that this one was restored from, the latest one first. Minions of one of them
-    /// follow this master list if its generation is higher than theirs.
+    /// The clusters that this cluster was restored from, most recent first. A minion of one of
+    /// those clusters switches to this list if its generation is higher than that of the minion's
+    /// list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub succeeds: Vec<ClusterId>,
-    /// Masters that left: jobs that they took before are run, although minions no longer obey them.
-    /// The newest last.
+    /// The masters that have left the cluster, oldest first. Minions no longer obey them, but still
+    /// run the jobs that they signed before leaving.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired: Vec<Retired>,
 }
 
-/// A master that left, and the key with which it signed the jobs that it had taken.
+/// A master that has left the cluster, with the key that verifies the jobs it signed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retired {
-    /// Its number.
+    /// The master's Raft node id.
     pub id: MasterId,
-    /// Its key.
+    /// The master's public identity key.
     pub public_key: PublicKey,
 }
 
-/// Retired masters that are remembered. A job waits for a minion for a week at most; who replaces
-/// more masters in a week has other worries.
+/// The maximum number of retired masters in a master list. A job waits at most a week for a minion,
+/// and replacing more masters than this within a week is not expected.
 pub const RETIRED_MAX: usize = 16;
 
 impl Encoded for MasterList {
@@ -155,13 +164,15 @@ impl Statement for MasterList {
 }
 
 impl MasterList {
-    /// The master with this number.
+    /// Returns the current master with this id, or `None` if the list has no such master.
     pub fn master(&self, id: MasterId) -> Option<&MasterRecord> {
         self.masters.iter().find(|master| master.id == id)
     }
 
-    /// The key that signed the jobs which the master `id` took, whether or not it is still a
-    /// master. A retired master's signature counts only for a job that the truth holds.
+    /// Returns the key that verifies jobs signed by the current or retired master `id`, or `None`
+    /// if that master is unknown.
+    ///
+    /// A retired master's signature may be trusted only for a job that is in the replicated state.
     pub fn signer(&self, id: MasterId) -> Option<&PublicKey> {
         let retired = || {
             self.retired.iter().find(|retired| retired.id == id).map(|retired| &retired.public_key)
@@ -169,19 +180,26 @@ impl MasterList {
         self.master(id).map(|master| &master.public_key).or_else(retired)
     }
 
-    /// Takes the master `id` out, and remembers its key for the jobs that it had taken.
+    /// Removes the master `id` from the list and returns its record, or `None` if it is not in the
+    /// list.
+    ///
+    /// The master's key is added to `retired`, so that the jobs it signed can still be verified.
+    /// Only the newest [`RETIRED_MAX`] such keys are retained.
     pub fn retire(&mut self, id: MasterId) -> Option<MasterRecord> {
-        let place = self.masters.iter().position(|master| master.id == id)?;
-        let gone = self.masters.remove(place);
-        self.retired.push(Retired { id, public_key: gone.public_key });
-        let more = self.retired.len().saturating_sub(RETIRED_MAX);
-        self.retired.drain(..more);
-        Some(gone)
+        let index = self.masters.iter().position(|master| master.id == id)?;
+        let removed = self.masters.remove(index);
+        self.retired.push(Retired { id, public_key: removed.public_key });
+        let excess = self.retired.len().saturating_sub(RETIRED_MAX);
+        self.retired.drain(..excess);
+        Some(removed)
     }
 
-    /// Whether this master list replaces `other` on a minion that holds it: it is a newer one of
-    /// the same cluster, or that of a cluster restored from it. A minion leaves a cluster only for
-    /// a successor of a higher generation, so it can never be led back.
+    /// Returns whether a minion that holds the master list `other` should replace it with this
+    /// list.
+    ///
+    /// This list must either be a newer list of the same cluster, or belong to a cluster that was
+    /// restored from `other`'s cluster and has a higher generation. Requiring a higher generation
+    /// ensures that a minion never switches back.
     pub fn replaces(&self, other: &Self) -> bool {
         if self.cluster == other.cluster {
             return (self.generation, self.version) > (other.generation, other.version);
@@ -190,16 +208,16 @@ impl MasterList {
     }
 }
 
-/// Voters that the group grows to; further masters stay learners. More would make every write wait
-/// for more disks.
+/// The maximum number of Raft voters. Additional masters remain learners, because more voters would
+/// make every write wait for more disks.
 pub const VOTERS_MAX: usize = 5;
 
-/// How many of `voters` have to answer.
+/// Returns the number of voters that form a majority of `voters`.
 pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// A master's name, or its number if the master list does not have it.
+/// Returns the name of the master `id` for display, or `master <id>` if it is not in `master_list`.
 pub fn master_name(master_list: Option<&MasterList>, id: MasterId) -> String {
     master_list
         .and_then(|master_list| master_list.master(id))
@@ -212,6 +230,7 @@ mod tests {
     use crate::cast;
     use crate::crypto::Identity;
 
+    /// Returns a master list without masters. Each cluster id is given as a single repeated byte.
     fn master_list(cluster: u8, generation: u64, version: u64, succeeds: &[u8]) -> MasterList {
         let id = |byte: &u8| ClusterId::from_bytes([*byte; 16]);
         MasterList {
@@ -253,6 +272,7 @@ mod tests {
         assert_eq!(crate::decode::<MasterList>(&bytes), Ok(master_list(2, 4, 1, &[1])));
     }
 
+    /// Returns the record of an active voter with a self-signed certificate.
     fn record(id: u64) -> MasterRecord {
         let identity = Identity::from_seed([cast::saturating::<u8>(id); 32]);
         let public_key = identity.public_key();
@@ -265,16 +285,16 @@ mod tests {
             generation: 1,
         };
 
-        let at = |port| Address::new("127.0.0.1", port);
+        let localhost = |port| Address::new("127.0.0.1", port);
         MasterRecord {
             id: MasterId(id),
             name: format!("m{id}"),
             state: MasterState::Active,
             endpoints: Endpoints {
-                fanout: at(4505),
-                session: at(4506),
-                mesh: at(4510),
-                api: at(4511),
+                fanout: localhost(4505),
+                session: localhost(4506),
+                mesh: localhost(4510),
+                api: localhost(4511),
             },
             region: "eu".into(),
             zone: "a".into(),
@@ -290,7 +310,9 @@ mod tests {
         let masters = vec![record(1), record(2)];
         let mut master_list = MasterList { masters, ..master_list(1, 1, 1, &[]) };
         let key = record(2).public_key;
-        assert_eq!(master_list.retire(MasterId(2)).map(|gone| gone.name), Some("m2".into()));
+
+        // A retired master is no longer listed, but its key is still available.
+        assert_eq!(master_list.retire(MasterId(2)).map(|removed| removed.name), Some("m2".into()));
         assert_eq!(
             (master_list.master(MasterId(2)), master_list.signer(MasterId(2))),
             (None, Some(&key))
@@ -299,6 +321,8 @@ mod tests {
             (master_list.retire(MasterId(2)), master_list.signer(MasterId(3))),
             (None, None)
         );
+
+        // Retiring many more masters evicts the oldest key.
         for id in 3..40 {
             master_list.masters.push(record(id));
             master_list.retire(MasterId(id));

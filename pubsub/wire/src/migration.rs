@@ -1,73 +1,76 @@
-//! What `saltern assess` and `saltern state test` report. The minion's program, which has the state
-//! engine, makes it.
+//! The reports of `saltern assess` and `saltern state test`. The minion program produces them,
+//! because it contains the state engine.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What would become of a Salt tree under Saltern.
+/// The report of `saltern assess`, which shows how well an existing Salt state tree would work
+/// under Saltern.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Assessment {
-    /// The minions that it was rendered for.
+    /// The minions that the tree was rendered for.
     pub minions: Vec<String>,
-    /// How many SLS files the state tree has.
+    /// The number of SLS files in the state tree.
     pub sls: usize,
-    /// The built-in state functions that it uses, each with its places as `FILE:LINE`.
+    /// The built-in state functions that the tree uses, each with the locations of its uses as
+    /// `FILE:LINE`.
     pub native: BTreeMap<String, Vec<String>>,
-    /// With `--against-salt`: how many renderings gave the same data on both sides.
+    /// The number of renderings for which Saltern and stock Salt produced the same data. Present
+    /// only with `--against-salt`.
     pub same_as_salt: Option<usize>,
-    /// Everything else, the gravest first.
+    /// All problems and notes, most severe first.
     pub findings: Vec<Finding>,
-    /// Whether nothing is refused, different or unknown.
+    /// Whether the tree has no finding of the kinds `refused`, `mismatch` or `unknown`.
     pub ready: bool,
-    /// Whether to switch, in one line.
+    /// A one-line recommendation on whether to migrate.
     pub verdict: String,
 }
 
-/// One thing to know about a line of a tree.
+/// A problem or note about one line of a Salt tree, found by `saltern assess`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// What it means for a switch.
+    /// The effect on a migration to Saltern.
     pub kind: FindingKind,
-    /// The path in the tree, behind `pillar:` for the pillar.
+    /// The path of the file within its tree. Pillar files have the prefix `pillar:`.
     pub file: String,
-    /// From 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What stands there.
+    /// A description of the finding.
     pub message: String,
 }
 
-/// What a finding means for a switch.
+/// The effect of a finding on a migration from Salt to Saltern.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum FindingKind {
-    /// It does not run, with the bridge or without.
+    /// Saltern cannot run this, even with the bridge to stock Salt.
     Refused,
-    /// Stock Salt renders other data.
+    /// Stock Salt renders different data.
     Mismatch,
-    /// It could not be judged here.
+    /// The assessment could not evaluate this.
     Unknown,
-    /// It needs the bridge.
+    /// This runs only through the bridge to stock Salt.
     Bridge,
-    /// It is not built in, and no rendering came to it.
+    /// This is not built into Saltern, but no rendering reached it.
     Unreached,
-    /// It runs, in another way than under stock Salt.
+    /// This runs, but behaves differently than under stock Salt.
     Differs,
-    /// A minion could obtain pillar by inventing a grain.
+    /// A minion could obtain pillar data by faking a grain.
     Exposed,
 }
 
-/// The result of one expectation of a test file.
+/// The result of one expectation in a test file of `saltern state test`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TestCase {
-    /// The test file, by its path in the tree.
+    /// The path of the test file within the tree.
     pub file: String,
-    /// What was expected.
+    /// A description of the expectation.
     pub name: String,
-    /// Whether it held; null if it was not tried.
+    /// Whether the expectation was met. Null if it was skipped.
     pub result: Option<bool>,
-    /// Why it failed or was not tried.
+    /// The reason why the expectation failed or was skipped.
     pub comment: String,
 }

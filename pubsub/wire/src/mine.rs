@@ -6,18 +6,20 @@ use crate::{Map, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What marks a value in the mine that only some minions may read, and where the value itself
-/// stands in it. Salt's minions write the same from version 3000 on.
+/// The key that marks a mine value as readable by some minions only. Salt minions use the same
+/// format since version 3000.
 const RESTRICTED: &str = "__saltmine_acl__";
+/// The key under which a restricted mine value holds the actual data.
 const DATA: &str = "__data__";
 
-/// The argument of `mine.send`, and the key of `mine_functions`, that says who may read a value;
-/// and how that is to be read.
+/// The argument of `mine.send`, and the key in `mine_functions`, that holds a target for the
+/// minions that may read a mine value.
 pub const ALLOW: &str = "allow_tgt";
-/// How [`ALLOW`] is read: a `tgt_type`.
+/// The argument or key that holds the `tgt_type` of the target in [`ALLOW`].
 pub const ALLOW_KIND: &str = "allow_tgt_type";
 
-/// `value` as it goes into the mine if only `readers` may read it.
+/// Wraps a mine value in Salt's access-control format, so that only minions matching `readers` may
+/// read it.
 pub fn restrict(value: Value, readers: &Target) -> Value {
     let fields = [
         (RESTRICTED, Value::from(1)),
@@ -28,24 +30,29 @@ pub fn restrict(value: Value, readers: &Target) -> Value {
     Value::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
-/// What is in the mine, and which minions may read it: all, if it does not say.
-pub fn open(held: Value) -> (Value, Option<Target>) {
-    match held {
-        Value::Object(mut map) if map.contains_key(RESTRICTED) => {
-            let readers = readers(&map);
-            (map.shift_remove(DATA).unwrap_or_default(), readers)
-        }
-        held => (held, None),
+/// Unwraps a stored mine value. Returns the actual data, and the target of the minions that may
+/// read it (`None` if all minions may).
+pub fn open(stored: Value) -> (Value, Option<Target>) {
+    let Value::Object(mut map) = stored else { return (stored, None) };
+    if !map.contains_key(RESTRICTED) {
+        return (Value::Object(map), None);
     }
+
+    let readers = readers(&map);
+    (map.shift_remove(DATA).unwrap_or_default(), readers)
 }
 
-/// Returns which minions may read the mine value `held`, if it restricts them.
-pub fn readers_of(held: &Value) -> Option<Target> {
-    held.as_object().filter(|map| map.contains_key(RESTRICTED)).and_then(readers)
+/// Returns the target of the minions that may read the `stored` mine value, or `None` if all
+/// minions may.
+pub fn readers_of(stored: &Value) -> Option<Target> {
+    stored.as_object().filter(|map| map.contains_key(RESTRICTED)).and_then(readers)
 }
 
-/// The minions that [`ALLOW`] names. If that is malformed, none: the expression is empty, which is
-/// not a valid target.
+/// Parses `allow_tgt` and `allow_tgt_type` of a restricted mine value into a target. Returns `None`
+/// if `allow_tgt` is missing or null.
+///
+/// If either is malformed, the target has an empty expression. Such a target is invalid, so no
+/// minion can read the value.
 fn readers(map: &Map) -> Option<Target> {
     let kind = match map.get(ALLOW_KIND) {
         None | Some(Value::Null) => Some(TargetKind::Glob),
@@ -64,8 +71,8 @@ fn readers(map: &Map) -> Option<Target> {
     Some(kind.map_or(no_minions, |kind| Target { kind, expression }))
 }
 
-/// Orders the reports of one minion: whichever master carries it, a lower stamp never replaces a
-/// higher one.
+/// A version number that orders the mine reports of one minion. A report never replaces one with a
+/// higher stamp, whichever master receives it.
 #[derive(
     Debug,
     Clone,
@@ -81,37 +88,37 @@ fn readers(map: &Map) -> Option<Target> {
     JsonSchema,
 )]
 pub struct MineStamp {
-    /// The minion's incarnation: rises with every start of a minion that lost its counter, drawn
-    /// from its disk.
+    /// The minion's incarnation, read from its disk. It increases whenever the minion starts after
+    /// losing its counter.
     pub incarnation: u64,
-    /// Rises with every report within an incarnation.
+    /// A counter that increases with every report within an incarnation.
     pub counter: u64,
 }
 
-/// What a minion reports about one of its mine functions.
+/// A minion's update of the value of one of its mine functions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MineReport {
-    /// The function or alias under which others look it up.
+    /// The function name or alias under which other minions look up the value.
     pub function: String,
-    /// The newest value; `None` deletes it (a tombstone with its stamp stays, so that an older
-    /// report cannot revive it).
+    /// The new value, or `None` to delete the value. A deletion leaves a tombstone with its stamp,
+    /// so that an older report cannot restore the value.
     pub value: Option<Value>,
-    /// Orders this report among the minion's own.
+    /// The position of this report in the order of the minion's reports.
     pub stamp: MineStamp,
 }
 
-/// One newest committed value.
+/// The latest committed mine value of one minion for one function.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MineEntry {
-    /// Who reported it.
+    /// The minion that reported the value.
     pub minion: MinionId,
-    /// The function or alias.
+    /// The function name or alias.
     pub function: String,
-    /// The value.
+    /// The reported value.
     pub value: Value,
-    /// The report's stamp.
+    /// The version of the report that set the value.
     pub stamp: MineStamp,
-    /// Which minions may read it, if not all.
+    /// The target of the minions that may read the value. Absent if all minions may.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub readers: Option<Target>,
 }
@@ -129,19 +136,21 @@ mod tests {
         assert_eq!(open(restrict(value.clone(), &readers)), (value.clone(), Some(readers)));
         assert_eq!(open(value.clone()), (value, None));
 
-        let held = |more: Value| {
-            let mut held = json!({ RESTRICTED: 1, DATA: 7 });
-            held.as_object_mut().expect("a map").extend(more.as_object().expect("a map").clone());
-            open(held)
+        // Unwraps a restricted value that has the additional keys `more`.
+        let unwrap_with = |more: Value| {
+            let mut stored = json!({ RESTRICTED: 1, DATA: 7 });
+            stored.as_object_mut().expect("a map").extend(more.as_object().expect("a map").clone());
+            open(stored)
         };
-        assert_eq!(held(json!({})), (json!(7), None));
-        assert_eq!(held(json!({ ALLOW: "web-*" })).1, Some(Target::glob("web-*")));
+        assert_eq!(unwrap_with(json!({})), (json!(7), None));
+        assert_eq!(unwrap_with(json!({ ALLOW: "web-*" })).1, Some(Target::glob("web-*")));
 
-        for unclear in [json!({ ALLOW: "web-*", ALLOW_KIND: "pillar" }), json!({ ALLOW: 5 })] {
-            let readers = held(unclear.clone()).1.expect("readers are limited");
+        // A malformed restriction must give an invalid target instead of allowing everyone.
+        for malformed in [json!({ ALLOW: "web-*", ALLOW_KIND: "pillar" }), json!({ ALLOW: 5 })] {
+            let readers = unwrap_with(malformed.clone()).1.expect("readers are limited");
             assert!(
                 readers.matcher(&mut crate::target::Budget::full()).is_err(),
-                "{unclear}: {readers:?}"
+                "{malformed}: {readers:?}"
             );
         }
     }

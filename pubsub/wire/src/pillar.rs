@@ -1,8 +1,8 @@
-//! Pillar, labels and secrets as they cross a process: to a minion over its session, and to
-//! operators through the API.
+//! Pillar, labels and secrets, as sent to a minion over its session and to operators through the
+//! API.
 //!
-//! **Invariants.** A request for pillar names no minion, no grain and no revision: the session says
-//! who asks, and the truth says the rest. No type that holds a secret prints it with `Debug`.
+//! A pillar request contains no minion id, grains or revision. The session identifies the minion,
+//! and the replicated state supplies the rest. No type that holds a secret prints it with `Debug`.
 
 use crate::access::AccessError;
 use crate::codec::Encoded;
@@ -17,16 +17,18 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The grain that holds the labels. What a minion reports under this name is dropped.
+/// The name of the grain that holds a minion's labels. A value that the minion itself reports for
+/// this grain is discarded.
 pub const LABELS_GRAIN: &str = "labels";
 
-/// What stands in the place of a secret.
+/// The text that replaces a secret in output.
 pub const MASK: &str = "(secret)";
 
-/// Facts about a minion that only operators set.
+/// Name-value pairs that operators attach to a minion. Unlike grains, they cannot be set by the
+/// minion.
 pub type Labels = BTreeMap<String, String>;
 
-/// Replaces the grain `labels`; without labels there is no such grain.
+/// Replaces the grain `labels` with the given labels, or removes that grain if there are none.
 pub fn set_labels(grains: &mut Map, labels: &Labels) {
     grains.shift_remove(LABELS_GRAIN);
     if !labels.is_empty() {
@@ -63,35 +65,38 @@ pub fn check_labels(labels: &Labels) -> Result<(), LabelsError> {
     Ok(())
 }
 
-/// A minion asks for a part of its pillar.
+/// A minion's request for a part of its encoded pillar.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PillarRequest {
-    /// The job that needs it, whose revisions count, and whose `pillar=` does if an admin gave it.
-    /// `None` for the current revisions.
+    /// The job that needs the pillar, or `None` to use the current revisions. The job determines
+    /// the revisions. Its `pillar=` argument also applies if an admin supplied it.
     pub job: Option<JobId>,
-    /// `pillarenv`; `None` for all environments.
+    /// The `pillarenv` to use, or `None` for all environments.
     pub environment: Option<Environment>,
-    /// Names the request, so that its parts and retries get one rendering.
+    /// An id shared by all parts and retries of one download, so that they are served from the same
+    /// rendering.
     pub asked: u64,
-    /// Where the part begins, in bytes.
+    /// The byte offset of the requested part.
     pub offset: u64,
 }
 
 /// A part of an encoded [`Pillar`].
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PillarPart {
-    /// BLAKE3 of the whole. If it changes between two parts, the minion begins again.
+    /// The BLAKE3 hash of the complete encoded pillar. If it changes between two parts, the minion
+    /// restarts the download.
     #[serde(with = "serde_bytes")]
     pub digest: [u8; 32],
-    /// Length of the whole, in bytes.
+    /// The length of the complete encoded pillar, in bytes.
     pub len: u64,
-    /// The part.
+    /// The bytes of this part.
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
 }
 
 impl PillarPart {
-    /// The master is still rendering, and the minion is to ask again. No encoded pillar is empty.
+    /// The reply that means that the master is still rendering the pillar and the minion should
+    /// retry. It is unambiguous because an encoded pillar is never empty.
     pub const PENDING: Self = Self { digest: [0; 32], len: 0, bytes: Vec::new() };
 }
 
@@ -101,19 +106,19 @@ impl fmt::Debug for PillarPart {
     }
 }
 
-/// Everything that masters tell one minion alone.
+/// All data that a master sends privately to one minion: its pillar, labels and secrets.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Pillar {
-    /// The pillar, as `saltern_sls::data::pack` writes it: plain JSON would lose bytes, and keys
-    /// that are numbers.
+    /// The pillar data in the format of `saltern_sls::data::pack`. Plain JSON could not represent
+    /// byte strings or numeric keys.
     pub data: Value,
     /// The minion's labels.
     pub labels: Labels,
-    /// The secrets that are given to it, by name.
+    /// The secrets that the minion may read, by name.
     pub secrets: BTreeMap<String, String>,
-    /// What the pillar's templates made of them.
+    /// Values that the pillar's templates derived from secrets.
     pub derived: Vec<String>,
-    /// The SLS that `master_tops` adds to its highstate, by environment.
+    /// The SLS names that `master_tops` adds to the minion's highstate, by environment.
     pub tops: BTreeMap<String, Vec<String>>,
 }
 
@@ -121,19 +126,19 @@ impl Encoded for Pillar {
     const KIND: u8 = 110;
 }
 
-/// The minions that are given a secret: those that meet all that is named. If nothing is named,
-/// none.
+/// The minions that may read a secret. A minion must meet every condition that is given. If no
+/// condition is given, no minion may read the secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Readers {
-    /// Globs, one of which fits the minion's id.
+    /// Globs for minion ids. Unless the list is empty, the minion's id must match at least one.
     pub minions: Vec<String>,
-    /// Labels, all of which the minion has.
+    /// Labels that the minion must all have.
     pub labels: Labels,
 }
 
 impl Readers {
-    /// Whether this minion is one of them.
+    /// Returns whether the minion with this id and these labels may read the secret.
     pub fn include(&self, minion: &MinionId, labels: &Labels) -> bool {
         let by_id = self.minions.is_empty()
             || self.minions.iter().any(|glob| Glob::new(glob).matches(minion.as_str()));
@@ -141,7 +146,10 @@ impl Readers {
         *self != Self::default() && by_id && by_label
     }
 
-    /// Refuses patterns and labels that no minion can fit.
+    /// Validates the conditions for reading a secret.
+    ///
+    /// Fails if a glob is invalid as a target pattern of a grant, or if the labels do not pass
+    /// [`check_labels`].
     pub fn check(&self) -> Result<(), LabelsError> {
         let as_targets = crate::access::Grant {
             targets: self.minions.clone(),
@@ -165,29 +173,30 @@ impl fmt::Display for Readers {
     }
 }
 
-/// A secret, without its value.
+/// The metadata of a secret, without its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SecretRecord {
-    /// What templates call it.
+    /// The name by which templates refer to the secret.
     pub name: String,
-    /// Who is given it.
+    /// The minions that may read the secret.
     pub readers: Readers,
-    /// When its value was set.
+    /// The cluster time at which the value was set.
     pub set: LogicalTime,
-    /// By which operator.
+    /// The operator who set the value.
     pub by: String,
 }
 
-/// Sets the value of a secret, its readers, or both.
+/// A request to set a secret's value, its readers, or both.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetSecret {
-    /// What templates call it.
+    /// The name by which templates refer to the secret.
     pub name: String,
-    /// The value; absent to keep it.
+    /// The new value. If absent, the value is unchanged.
     #[serde(default)]
     pub value: Option<String>,
-    /// Who is given it; absent to keep them, which for a new secret means no minion.
+    /// The minions that may read the secret. If absent, they are unchanged, and a new secret is
+    /// readable by no minion.
     #[serde(default)]
     pub readers: Option<Readers>,
 }
@@ -223,15 +232,15 @@ pub fn check_secret(value: &str) -> Result<(), SecretValueError> {
     Ok(())
 }
 
-/// Names a secret.
+/// A request that identifies a secret by name.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SecretName {
-    /// What templates call it.
+    /// The name by which templates refer to the secret.
     pub name: String,
 }
 
-/// Changes some labels of a minion.
+/// A request to add, replace or remove labels of a minion.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LabelChange {
@@ -241,52 +250,54 @@ pub struct LabelChange {
     pub remove: Vec<String>,
 }
 
-/// A minion's pillar, or one key of it, for operators. Secrets stand as `(secret)`.
+/// A minion's pillar, or one key of it, as shown to operators. Secrets are replaced by `(secret)`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PillarView {
-    /// The value.
+    /// The pillar data, or the value of the requested key.
     pub value: Value,
-    /// What set the key, in the order of merging: a later one wins. Empty for a whole pillar.
+    /// The places that set the requested key, in merge order, so later ones take precedence. Empty
+    /// if the whole pillar was requested.
     pub origins: Vec<Origin>,
 }
 
-/// One place that gave a key of the pillar a value.
+/// A place in the pillar sources that set a pillar key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Origin {
-    /// The environment; empty for external pillar.
+    /// The environment of the file. Empty for external pillar.
     pub environment: String,
-    /// `FILE:LINE`, or the entry of `ext_pillar`.
+    /// The location as `FILE:LINE`, or the entry of `ext_pillar`.
     pub location: String,
-    /// The includes and the target of the top file that led there, the nearest first.
+    /// The chain of includes and the top file target that led to this file, nearest first.
     pub via: Vec<String>,
-    /// What it gave.
+    /// The value that was set at this place.
     pub value: Value,
 }
 
-/// What is wrong with the pillar, as one master renders it.
+/// The problems that one master found when it rendered the pillar for the minions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PillarReport {
-    /// For how many minions it was rendered.
+    /// The number of minions whose pillar was rendered.
     pub rendered: u64,
-    /// For how many there was no time left.
+    /// The number of minions that were skipped because time ran out.
     pub skipped: u64,
-    /// Each distinct error, with the minions that meet it.
+    /// The distinct rendering errors, each with the affected minions.
     pub errors: Vec<String>,
-    /// Entries of top files that a minion can obtain by inventing a grain.
+    /// The top file entries whose pillar a minion could obtain by faking a grain.
     pub exposed: Vec<String>,
-    /// Secrets whose value is older than the state secret: a master that was removed since could
-    /// read them.
+    /// The secrets that were set before the current cluster encryption key (the state secret) was
+    /// created. A master that has since been removed could read them.
     pub old_secrets: Vec<String>,
-    /// The masters whose settings for pillar differ from those of this one.
+    /// The masters whose pillar configuration differs from this master's.
     pub differing: Vec<String>,
-    /// The environments whose top file counts only with the `pillarenv` of an admin.
+    /// The environments whose top file is used only if an admin selects them with `pillarenv`.
     #[serde(default)]
     pub unmerged: Vec<String>,
-    /// Whether `pillar_trust_job_pillar` is on: any operator's `pillar=` can choose what a minion
-    /// gets.
+    /// Whether `pillar_trust_job_pillar` is enabled. If so, any operator can use `pillar=` to
+    /// influence which pillar data a minion receives.
     #[serde(default)]
     pub trusts_job_pillar: bool,
-    /// Whether `pillar_trust_pillarenv` is on: a minion can choose the top file of its pillar.
+    /// Whether `pillar_trust_pillarenv` is enabled. If so, a minion can choose which top file is
+    /// used for its pillar.
     #[serde(default)]
     pub trusts_pillarenv: bool,
 }

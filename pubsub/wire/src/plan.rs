@@ -1,10 +1,11 @@
-//! Plans and deployments. Both are jobs, so they have the rights, the audit log and the failover of
-//! jobs.
+//! Plans and deployments. Both are jobs, so permissions, the audit log and failover apply to them
+//! as to any other job.
 //!
-//! ```text
-//!   state.plan ─▶ returns: each state with its hash and its cause ─▶ state.apply_plan: the same call on the same revisions
-//!   state.deploy ─▶ stays open for absent minions, until a newer deployment of the same SLS supersedes it
-//! ```
+//! A plan is a dry run. `state.plan` returns a hash and a [`ChangeCause`] for each state, and
+//! `state.apply_plan` later makes the same call on the same revisions of the files.
+//!
+//! A deployment (`state.deploy`) is a state run that stays open for offline minions, until a newer
+//! deployment of the same SLS supersedes it.
 
 use crate::function::Invocation;
 use crate::{JobId, Value};
@@ -15,82 +16,83 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The function that makes a plan.
+/// The name of the function that creates a plan: a dry run of states that can be applied later.
 pub const PLAN: &str = "state.plan";
 
-/// The function that applies one.
+/// The name of the function that applies a plan created by `state.plan`.
 pub const APPLY_PLAN: &str = "state.apply_plan";
 
-/// The function that absent minions catch up on.
+/// The name of the function that starts a deployment: a state run that offline minions catch up on
+/// when they reconnect.
 pub const DEPLOY: &str = "state.deploy";
 
-/// The key of a state's hash in the return of a plan.
+/// The key that holds a state's hash in the return of `state.plan`.
 pub const HASH_KEY: &str = "__hash__";
 
-/// The key of a state's [`Cause`] there.
+/// The key that holds a state's [`ChangeCause`] in the return of `state.plan`.
 pub const CAUSE_KEY: &str = "__cause__";
 
-/// What the comment of a state begins with that its plan does not cover.
+/// The prefix of the comment of a state that was not applied because the plan does not cover it.
 pub const REFUSED: &str = "Refused: ";
 
-/// How long a deployment waits for a minion, in milliseconds: 90 days. A minion's journal remembers
-/// each one for so long.
+/// The time that a deployment waits for an offline minion, in milliseconds (90 days). A minion's
+/// job journal retains each deployment for the same time.
 pub const DEPLOY_TTL_MS: u64 = 90 * 24 * 3600 * 1000;
 
-/// Names a plan: `JID`, or `JID-MICROSECONDS` for the answers that were there so long after the job
-/// was opened. The second form keeps out what a late minion answered after the operator had read
-/// the plan.
+/// The id of a plan, written as `JID` or `JID-MICROSECONDS`. The second form includes only the
+/// returns that arrived within that many microseconds after the job was opened. This excludes
+/// changes that a late minion reported after the operator had reviewed the plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 pub struct PlanId {
-    /// The job that made it.
+    /// The `state.plan` job that created the plan.
     pub jid: JobId,
-    /// Later answers are no part of it.
+    /// The cutoff, measured from the opening of the job. Later returns are not part of the plan.
     pub within: Option<Duration>,
 }
 
-/// A text that names no plan.
+/// The error for a string that is not a valid [`PlanId`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is no id of a plan: copy it from the last line of `saltern plan`")]
 pub struct PlanIdError(String);
 
-/// Why a state would change something.
+/// The reason why a state would make a change.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// Tree, pillar or grains ask for something else than when it was last applied, or it never
-    /// was.
+    /// The state tree, pillar or grains define the state differently than when it was last applied,
+    /// or the state has never been applied.
     Intended,
-    /// They ask for the same, and the host has changed.
+    /// The state's definition is unchanged, but the host has changed.
     Drift,
-    /// They ask for something else, and the file was also changed on the host.
+    /// The state's definition has changed, and the file was also modified on the host.
     IntendedOverDrift,
-    /// Another state sets it off.
+    /// Another state triggers this state.
     Triggered,
-    /// It is a command that runs every time.
+    /// The state is a command that runs every time.
     Recurring,
 }
 
-/// Salt's `startup_states`: what a minion has applied to itself when it starts.
+/// Salt's `startup_states`: the states that are applied to a minion when it starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Startup {
-    /// What the top file gives it.
+    /// The states that the top file assigns to the minion.
     Highstate,
-    /// These SLS, separated by commas.
+    /// The states in this comma-separated list of SLS names.
     Sls(String),
-    /// What this top file gives it.
+    /// The states that the named top file assigns to the minion.
     Top(String),
 }
 
 impl Cause {
-    /// Whether the host has changed by itself.
+    /// Returns whether the host was changed outside of Saltern since the state was last applied.
     pub fn is_drift(self) -> bool {
         matches!(self, Self::Drift | Self::IntendedOverDrift)
     }
 
-    /// The words for it.
+    /// Returns a short description of the cause for operators.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Intended => "intended",
@@ -113,12 +115,15 @@ impl FromStr for PlanId {
     type Err = PlanIdError;
 
     fn from_str(text: &str) -> Result<Self, PlanIdError> {
-        let wrong = || PlanIdError(text.chars().take(80).collect());
-        let (jid, micros) =
-            text.split_once('-').map_or((text, None), |(jid, micros)| (jid, Some(micros)));
-        let within =
-            micros.map(str::parse).transpose().map_err(|_| wrong())?.map(Duration::from_micros);
-        Ok(Self { jid: jid.parse().map_err(|_| wrong())?, within })
+        let invalid = || PlanIdError(text.chars().take(80).collect());
+        let (jid, within) = match text.split_once('-') {
+            Some((jid, micros)) => {
+                let micros = micros.parse().map_err(|_| invalid())?;
+                (jid, Some(Duration::from_micros(micros)))
+            }
+            None => (text, None),
+        };
+        Ok(Self { jid: jid.parse().map_err(|_| invalid())?, within })
     }
 }
 
@@ -136,12 +141,14 @@ impl From<PlanId> for String {
     }
 }
 
-/// The parameters that tell one deployment from another.
+/// The parameters of `state.deploy` that determine its scope, in positional order. A deployment
+/// supersedes an earlier one that has the same values for them.
 pub const DEPLOYMENT_PARAMETERS: [&str; 5] = ["mods", "exclude", "saltenv", "pillarenv", "pillar"];
 
-/// What a deployment is of: its [`DEPLOYMENT_PARAMETERS`]. One supersedes another of the same
-/// scope. `None` for other calls.
+/// Returns a canonical string of the [`DEPLOYMENT_PARAMETERS`] of a `state.deploy` call, or `None`
+/// for any other function. A deployment supersedes an earlier one with the same string.
 pub fn deployment_scope(call: &Invocation) -> Option<String> {
+    // Normalizes an argument to a sorted set, whether it is a list or a comma-separated string.
     let names = |name: &str, position: usize| -> BTreeSet<String> {
         let given = call.keywords.get(name).or(call.arguments.get(position)).unwrap_or_default();
         let items = given.as_array().map_or(std::slice::from_ref(given), Vec::as_slice);

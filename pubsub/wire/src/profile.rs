@@ -1,25 +1,27 @@
-//! How far apart masters may be: Raft's timing by profile, and which one fits a measured round
-//! trip.
+//! Timing profiles, which match Raft's heartbeat and election timeouts to the latency between
+//! masters.
 //!
-//! The interval of heartbeats is also the limit of an append and of a heartbeat's answer, of which
-//! three quarters can be used: it has to be twice the 99th percentile of the round trip.
+//! The heartbeat interval is also the timeout for an append and for the response to a heartbeat,
+//! and only three quarters of it can be used. The interval must therefore be at least twice the
+//! 99th percentile of the round-trip time.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Raft's timing, in milliseconds.
+/// Raft's heartbeat interval and election timeouts, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {
-    /// Between two heartbeats of a leader; also the hard limit of one append.
+    /// The interval between the leader's heartbeats. It is also the timeout for one append.
     pub heartbeat_ms: u64,
-    /// Shortest silence after which a follower stands for election.
+    /// The minimum time without contact from the leader before a follower starts an election.
     pub election_ms_min: u64,
-    /// Longest such silence.
+    /// The maximum time without contact from the leader before a follower starts an election.
     pub election_ms_max: u64,
 }
 
-/// How far apart the masters are, from near to far.
+/// A preset of Raft timeouts for a given network latency between masters. The profiles are ordered
+/// from lowest to highest latency.
 #[derive(
     Debug,
     Clone,
@@ -36,38 +38,40 @@ pub struct Timing {
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Profile {
-    /// One site: round trips up to 25 ms, and next to none in practice.
+    /// For masters at one site. Supports round trips of up to 25 ms, although they are usually far
+    /// shorter.
     #[default]
     Lan,
-    /// Neighbouring sites: round trips up to 50 ms.
+    /// For masters at neighbouring sites. Supports round trips of up to 50 ms.
     Metro,
-    /// Regions: round trips up to 250 ms.
+    /// For masters in different regions. Supports round trips of up to 250 ms.
     Geo,
 }
 
-/// What an operator sets.
+/// The value of the `profile` setting: either a fixed Raft timing profile or automatic selection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ProfileChoice {
-    /// The fastest that fits what is measured; it becomes slower by itself when a master is far,
-    /// and never faster.
+    /// Uses the fastest profile that fits the measured latency. The cluster switches to a slower
+    /// profile if a master is far away, but never back to a faster one.
     #[default]
     Auto,
-    /// This one.
+    /// Always uses the `lan` profile (round trips of up to 25 ms).
     Lan,
-    /// This one.
+    /// Always uses the `metro` profile (round trips of up to 50 ms).
     Metro,
-    /// This one.
+    /// Always uses the `geo` profile (round trips of up to 250 ms).
     Geo,
 }
 
 impl Profile {
-    /// Every profile, from near to far.
+    /// All profiles, from lowest to highest latency.
     pub const ALL: [Self; 3] = [Self::Lan, Self::Metro, Self::Geo];
 
-    /// Its timing. The write gap after a leader's death is about the longest silence, a share of
-    /// another one, and some round trips: [why geo is what it
-    /// is](../../../ops/docs/adr/0016-profiles-by-setting-and-restart.md).
+    /// Returns the Raft heartbeat interval and election timeouts of this profile.
+    ///
+    /// After a leader fails, writes stall for roughly the maximum election timeout, plus a fraction
+    /// of another timeout and a few round trips. ADR 16 explains the values for `Geo`.
     pub fn timing(self) -> Timing {
         let (heartbeat_ms, election_ms_min, election_ms_max) = match self {
             Self::Lan => (50, 200, 250),
@@ -77,24 +81,26 @@ impl Profile {
         Timing { heartbeat_ms, election_ms_min, election_ms_max }
     }
 
-    /// The profile with this timing, if it is one's.
+    /// Returns the profile that has exactly this timing, or `None` if the timing is custom.
     pub fn of(timing: Timing) -> Option<Self> {
         Self::ALL.into_iter().find(|profile| profile.timing() == timing)
     }
 
-    /// Longest round trip that it bears, in microseconds: half of its heartbeat's interval.
+    /// Returns the longest round-trip time that this profile supports, in microseconds. This is
+    /// half of the heartbeat interval.
     pub fn round_trip_us_max(self) -> u64 {
         self.timing().heartbeat_ms * 1_000 / 2
     }
 
-    /// The fastest profile that bears `round_trip_us`; `None` if none does.
+    /// Returns the fastest profile that supports a round-trip time of `round_trip_us` microseconds,
+    /// or `None` if no profile does.
     pub fn fastest_for(round_trip_us: u64) -> Option<Self> {
         Self::ALL.into_iter().find(|profile| round_trip_us <= profile.round_trip_us_max())
     }
 }
 
 impl ProfileChoice {
-    /// The profile, if one was set rather than left to measuring.
+    /// Returns the profile that the operator selected, or `None` for `Auto`.
     pub fn fixed(self) -> Option<Profile> {
         match self {
             Self::Auto => None,
@@ -140,7 +146,7 @@ mod tests {
 
     #[test]
     fn the_fastest_profile_that_bears_a_round_trip() {
-        for (round_trip_us, expect) in [
+        for (round_trip_us, expected) in [
             (0, Some(Profile::Lan)),
             (25_000, Some(Profile::Lan)),
             (25_001, Some(Profile::Metro)),
@@ -149,7 +155,7 @@ mod tests {
             (250_000, Some(Profile::Geo)),
             (250_001, None),
         ] {
-            assert_eq!(Profile::fastest_for(round_trip_us), expect, "{round_trip_us} µs");
+            assert_eq!(Profile::fastest_for(round_trip_us), expected, "{round_trip_us} µs");
         }
     }
 

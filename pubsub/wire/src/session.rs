@@ -1,18 +1,18 @@
-//! What a minion and its master say to each other inside a session (port 4506), after the handshake
-//! has proved both names.
+//! The messages that a minion and a master exchange in a session (port 4506), after the handshake
+//! has authenticated both sides.
 //!
-//! ```text
-//!   minion ── Attach ──────────────▶ master        once, first
-//!          ── AskNewest / ◀── Newest               a minion that has just started obeys no master before this
-//!          ◀── KeyStatus, Directory, Grant, Offer… pushed whenever they change
-//!          ── Ping / ◀── Pong                      both sides drop a session that is silent for too long
-//!          ── Role / ◀── Promote, Move             which of a minion's two sessions it works through
-//!          ── Call(sequence, deadline, …) ──▶      a question with exactly one Reply of the same sequence
-//!          ── Want(bytes) ──▶ / ◀── Credit(bytes)  returns beyond the window wait for their turn
-//! ```
+//! | minion sends | master sends | purpose |
+//! |---|---|---|
+//! | `Attach` | | Opens the session. Sent once, as the first message. |
+//! | `AskNewest` | `Newest` | A minion that has just started obeys no master before this. |
+//! | | `KeyStatus`, `MasterList`, `Grant`, `Offer` … | Pushed whenever they change. |
+//! | `Ping` | `Pong` | Both sides drop a session that is silent for too long. |
+//! | `Role` | `Promote`, `Move` | Selects which of the minion's two sessions is the primary. |
+//! | `Call` | `Reply` | A request, and exactly one reply with the same sequence number. |
+//! | `Want` | `Credit` | Flow control for returns that exceed the window. |
 //!
-//! The identity of a session is what the handshake proved. No message repeats it, so none can lie
-//! about it.
+//! The handshake establishes the identity of both sides. No message repeats that identity, so no
+//! message can forge it.
 
 use crate::Map;
 use crate::agent::AgentReport;
@@ -29,46 +29,47 @@ use crate::mine::{MineEntry, MineReport};
 use crate::target::Target;
 use serde::{Deserialize, Serialize};
 
-/// Minion to master.
+/// A message from a minion to a master within a session.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ToMaster {
-    /// First message: who the minion is beyond its identity.
+    /// The first message of a session, which describes the minion.
     Attach(Attach),
-    /// Are you there? Answered by [`ToMinion::Pong`] with the same number.
+    /// A liveness probe. The master responds with a [`ToMinion::Pong`] that has the same sequence
+    /// number.
     Ping {
-        /// Chosen by the minion, rising.
+        /// An increasing number chosen by the minion.
         sequence: u64,
-        /// The shortest of the last few round trips, in microseconds: for people who look at a
-        /// list.
+        /// The shortest recent round-trip time, in microseconds. It is used only for display.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         round_trip_us: Option<u64>,
     },
-    /// A question.
+    /// A request. The master responds with exactly one [`ToMinion::Reply`].
     Call {
-        /// Chosen by the minion, unique within the session.
+        /// A number chosen by the minion, unique within the session.
         sequence: u64,
-        /// Milliseconds after which the minion no longer waits; the master drops expired work.
+        /// The time that the minion waits for the reply, in milliseconds. The master drops the
+        /// request after that.
         deadline_ms: u64,
-        /// What is asked.
+        /// The request itself.
         call: Call,
     },
-    /// So many bytes of returns wait that may not be sent unasked. Said only to a master that has
-    /// sent [`ToMinion::Credit`], and again only after the next one.
+    /// A request for credit to send job returns that exceed the flow-control window. The minion
+    /// sends it only after receiving a [`ToMinion::Credit`], and at most once per credit.
     Want {
-        /// How many, about.
+        /// The approximate size of the waiting returns, in bytes.
         bytes: u64,
     },
-    /// What this session is to the minion from now on.
+    /// A notice that this session is now the minion's primary or standby session.
     Role(SessionRole),
-    /// What the agent says of itself has changed since it attached.
+    /// An update of the minion's status, sent when it changes after [`ToMaster::Attach`].
     Report(AgentReport),
-    /// Asks that its pending key be accepted. Said once; a new [`ToMinion::KeyStatus`] is the
-    /// answer, if there is one.
+    /// A request to accept the minion's pending key, with proofs of enrolment secrets. It is sent
+    /// once. If it succeeds, the master sends a new [`ToMinion::KeyStatus`].
     Enrol(Vec<crate::enrolment::Proof>),
-    /// Which master list is the newest? Answered by [`ToMinion::Newest`] once a majority of the
-    /// masters has signed it.
+    /// A request for proof of which master list is the newest. The master responds with
+    /// [`ToMinion::Newest`] once a majority of the masters has signed the proof.
     AskNewest {
-        /// Drawn by the minion, for this question.
+        /// Random bytes that the minion drew for this request.
         #[serde(with = "serde_bytes")]
         nonce: Nonce,
     },
@@ -78,49 +79,55 @@ impl Encoded for ToMaster {
     const KIND: u8 = 30;
 }
 
-/// The first message of a session.
+/// The first message that a minion sends in a session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attach {
     /// The minion's program version.
     pub version: String,
-    /// Drawn when the minion's data directory was made: a reinstalled minion has another one.
+    /// A number generated when the minion's data directory was created. It changes if the minion is
+    /// reinstalled.
     pub incarnation: u64,
-    /// The (generation, version) of the newest master list it holds, if any.
+    /// The generation and version of the newest master list that the minion has, if it has one.
     #[serde(rename = "directory")]
     pub master_list: Option<(u64, u64)>,
-    /// BLAKE3 of the encoded grains that it last reported, to save sending them again.
+    /// The BLAKE3 hash of the encoded grains that the minion last reported. It avoids sending
+    /// unchanged grains again.
     #[serde(with = "serde_bytes")]
     pub facts_digest: [u8; 32],
-    /// Whether it sends returns by credit: not more than [`crate::limits::RETURN_WINDOW_BYTES`] of
-    /// them unasked.
+    /// Whether the minion uses flow control for job returns. If so, it sends at most
+    /// [`crate::limits::RETURN_WINDOW_BYTES`] of unacknowledged returns without credit from the
+    /// master.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub credit: bool,
-    /// What this session is to the minion. Absent in what older minions send, whose only session it
-    /// is.
+    /// Whether this is the minion's primary or standby session. Older minions omit this field,
+    /// because they have only one session.
     #[serde(default, skip_serializing_if = "SessionRole::is_ordinary")]
     pub role: SessionRole,
-    /// The newest feature level that the minion's build knows: what it may be told.
+    /// The newest feature level that the minion's build supports. It limits which messages the
+    /// master may send.
     pub level: u32,
-    /// What the agent says of itself.
+    /// The status of the running minion process.
     #[serde(default, skip_serializing_if = "AgentReport::is_empty")]
     pub agent: AgentReport,
 }
 
-/// What a session is to its minion, which has at most two: the one that it works through, and one
-/// that waits.
+/// The role of a session for its minion. A minion has at most two sessions: a primary session that
+/// it uses, and a standby session at another master for failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionRole {
-    /// The minion works through it: it gets offers and the fan-out, and makes calls.
+    /// The session in use. The minion receives job offers and the master's broadcasts, and makes
+    /// calls.
     Primary {
-        /// Why it came here from another master, if it did.
+        /// The reason why the minion moved here from another master, if it did.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         moved: Option<MoveReason>,
     },
-    /// It waits: it is pinged, and gets nothing else until it is made the primary one.
+    /// The spare session. It carries only pings and failover messages until it becomes the primary
+    /// session.
     Standby {
-        /// The master of the primary session.
+        /// The master of the minion's primary session.
         primary: MasterId,
-        /// Whether the minion would rather work through this one.
+        /// Whether the minion prefers this session's master to its current primary master.
         #[serde(default)]
         preferred: bool,
     },
@@ -133,39 +140,40 @@ impl Default for SessionRole {
 }
 
 impl SessionRole {
-    /// Whether it is what the only session of a minion is.
+    /// Returns whether this is the default role: a primary session that did not result from a move.
+    /// That role is omitted when serializing.
     pub fn is_ordinary(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Whether it waits.
+    /// Returns whether this is a standby session.
     pub fn is_standby(&self) -> bool {
         matches!(self, Self::Standby { .. })
     }
 }
 
-/// Why a minion works through another master than before.
+/// The reason why a minion moved its primary session to another master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveReason {
-    /// The session before was lost: its master died, froze or was cut off.
+    /// The previous session was lost, because its master crashed, froze or became unreachable.
     Lost,
-    /// The master before was of no use: no quorum, or it took no call.
+    /// The previous master was reachable, but had no quorum or did not accept calls.
     Useless,
-    /// The master before gives its minions away.
+    /// The previous master is being drained.
     Drain,
-    /// This master is the better one, and has been well for long.
+    /// The minion prefers the new master, which has been healthy for long enough.
     Failback,
-    /// An operator asked for it.
+    /// An operator requested the move.
     Asked,
 }
 
 impl MoveReason {
-    /// All of them, in the order in which they are shown.
+    /// All reasons, in display order.
     pub const ALL: [Self; 5] =
         [Self::Lost, Self::Useless, Self::Drain, Self::Failback, Self::Asked];
 
-    /// The word for it.
+    /// Returns the lower-case name of the reason, as shown to operators.
     pub fn name(self) -> &'static str {
         match self {
             Self::Lost => "lost",
@@ -177,160 +185,172 @@ impl MoveReason {
     }
 }
 
-/// A minion's question.
+/// A request from a minion to its master. The master responds with a [`CallResponse`] or a
+/// [`CallError`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Call {
-    /// These jobs are in my journal, on disk. Replied by [`Answer::Done`] once replicated.
+    /// Reports that the minion has accepted these jobs and written them to its on-disk journal. The
+    /// response is [`CallResponse::Done`], once the acceptance is replicated.
     Accept(Vec<JobId>),
-    /// Accepts a batched job, and asks whether the minion may start it. Replied by [`Answer::Slot`]
-    /// once the acceptance is committed and applied.
+    /// Accepts a batched job, and asks whether the minion may start it. The response is
+    /// [`CallResponse::Slot`], once the acceptance is committed and applied.
     ClaimSlot(JobId),
-    /// Parts of returns. Replied by [`Answer::Recorded`] once committed, in the same order.
+    /// Delivers parts of job returns. The response is [`CallResponse::Recorded`], once they are
+    /// committed.
     Return(Vec<ReturnPart>),
-    /// My grains. Replied by [`Answer::Done`].
+    /// Reports the minion's grains. The response is [`CallResponse::Done`].
     Facts(Map),
-    /// Mine values. Replied by [`Answer::Done`].
+    /// Reports the minion's mine values. The response is [`CallResponse::Done`].
     MineReport(Vec<MineReport>),
-    /// Mine values of others. Replied by [`Answer::Mine`].
+    /// Reads the mine values of other minions. The response is [`CallResponse::Mine`].
     MineGet {
-        /// Whose.
+        /// The minions whose values to read.
         target: Target,
-        /// Of which function.
+        /// The mine function or alias to read.
         function: String,
     },
-    /// About the state tree. Replied by [`Answer::Files`].
+    /// Sends a request to the file server. The response is [`CallResponse::Files`].
     Files(FileCall),
-    /// Its own pillar. Replied by [`Answer::Pillar`].
+    /// Reads a part of the minion's own pillar. The response is [`CallResponse::Pillar`].
     Pillar(crate::pillar::PillarRequest),
-    /// What did I answer to this plan? Replied by [`Answer::Plan`].
+    /// Reads the state hashes that this minion returned for a plan. The response is
+    /// [`CallResponse::Plan`].
     Plan(crate::plan::PlanId),
-    /// Open a job of my `startup_states`, once for the agent of this number. Replied by
-    /// [`Answer::Done`].
+    /// Opens a job that applies the minion's `startup_states`. The number is the random start-up
+    /// number of the minion process, and only one job is opened per number. The response is
+    /// [`CallResponse::Done`].
     Startup(u64, crate::plan::Startup),
 }
 
-/// The answer to a [`Call`].
+/// A master's successful response to a minion's [`Call`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Answer {
-    /// It is committed.
+    /// The requested change is committed.
     Done,
-    /// One verdict a part, in the order of the call.
+    /// One verdict for each return part, in the order of the request.
     Recorded(Vec<Recorded>),
-    /// Mine values, by minion.
+    /// The requested mine values, by minion.
     Mine(Vec<MineEntry>),
-    /// About the state tree.
+    /// The file server's response.
     Files(FileAnswer),
-    /// A part of its pillar.
+    /// A part of the minion's pillar.
     Pillar(crate::pillar::PillarPart),
-    /// The hash of each state.
+    /// The hash of each state in the minion's return for the plan.
     Plan(Vec<String>),
     /// Whether the minion may start a batched job.
     Slot(crate::batch::SlotVerdict),
 }
 
-/// Why a call was not carried out. Nothing was written unless it says so.
+/// The reason why a master did not carry out a minion's [`Call`]. Nothing was written, except
+/// possibly with `Unknown`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CallError {
-    /// The master cannot reach a majority. Keep it and try elsewhere or later.
+    /// The master cannot reach a majority. The minion should retry later or at another master.
     #[error("no quorum")]
     NoQuorum,
-    /// It may or may not have been written. Ask again: every call is harmless to repeat.
+    /// The change may or may not have been committed. The minion should retry, which is safe
+    /// because every call is idempotent.
     #[error("the outcome is unknown")]
     Unknown,
-    /// Too much at once. Come back after so many milliseconds.
+    /// The master is overloaded. The minion should retry after a delay.
     #[error("busy, come back in {retry_after_ms} ms")]
     Busy {
-        /// When to come back.
+        /// The delay before retrying, in milliseconds.
         retry_after_ms: u64,
     },
-    /// The minion's key is not accepted (any more).
+    /// The minion's key is not accepted, or is no longer accepted.
     #[error("the key is not accepted")]
     NotAccepted,
-    /// The call is wrong and stays wrong.
+    /// The call is invalid, so retrying will not help.
     #[error("{0}")]
     Invalid(String),
 }
 
-/// Master to minion.
+/// A message from a master to a minion within a session.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ToMinion {
-    /// What the truth thinks of the minion's key. Sent first and whenever it changes.
+    /// The status of the minion's key. It is sent first, and again whenever it changes.
     KeyStatus(KeyStatus),
-    /// The newest master list, when the minion's is older.
+    /// The newest master list. It is sent if the minion's list is older.
     #[serde(rename = "Directory")]
     MasterList(Signed<MasterList>),
-    /// Which master list is the newest, as a majority of the masters says. The master list itself
-    /// is sent before it.
+    /// The proof of which master list is the newest, signed by a majority of the masters. The list
+    /// itself is sent first.
     Newest(FreshnessProof),
-    /// Its labels, for `grains.*`. Said when it is seated and when they change, unless it never had
-    /// any.
+    /// The minion's labels, for the `grains.*` functions. They are sent when the session is
+    /// admitted and whenever they change, unless the minion has never had labels.
     Labels(crate::pillar::Labels),
-    /// The right to listen to the fan-out, with its key.
+    /// The credentials for subscribing to the master's fan-out (its broadcast channel).
     Grant(Grant),
-    /// The fan-out has a new key; the old one is good for another 30 s.
+    /// A new encryption key for the fan-out. The old key stays valid for another 30 s.
     Rekey(FanoutKey),
-    /// A job that the minion still owes an answer for.
+    /// A job for which the minion has not sent a return yet.
     Offer(Offer),
     /// A keepalive for a minion that has reported [`AgentReport::fanout_error`]. The first one
     /// confirms that the master now sends every job through the session.
     Keepalive(Keepalive),
-    /// Answer to a ping.
+    /// The response to a [`ToMaster::Ping`].
     Pong {
-        /// The ping's number.
+        /// The sequence number of the ping.
         sequence: u64,
-        /// Whether the master has had contact to a majority within its lease.
+        /// Whether the master has had contact with a majority within its lease.
         quorum: bool,
     },
-    /// Answer to a call.
+    /// The response to a [`ToMaster::Call`].
     Reply {
-        /// The call's number.
+        /// The sequence number of the call.
         sequence: u64,
-        /// What the master had applied when it answered.
+        /// The last Raft log index that the master had applied when it responded.
         revision: LogIndex,
-        /// The answer.
+        /// The response, or the reason why the call failed.
         result: Result<Answer, CallError>,
     },
-    /// Returns of so many bytes may be sent beyond the window, in place of what was left of an
-    /// earlier credit. The first one of a session is of none: it says that the master gives credit.
+    /// Permission to send job returns beyond the flow-control window. It replaces any unused
+    /// earlier credit. The first credit of a session is 0 bytes, and only announces that the master
+    /// supports credit.
     Credit {
-        /// How many.
+        /// The number of bytes that the minion may send.
         bytes: u64,
     },
-    /// An agent with another number has, or had, a session under this key. The minion repeats it in
-    /// its [`AgentReport`].
+    /// A notice that another minion process has, or had, a session with the same key. The minion
+    /// includes that process's number in its [`AgentReport`], which lets masters detect clones.
     OtherAgent {
-        /// That agent's number.
+        /// The random start-up number of the other process.
         number: u64,
     },
-    /// The master ends the session.
+    /// A notice that the master is closing the session.
     Bye {
-        /// Why, for people.
+        /// A human-readable reason.
         reason: String,
-        /// How long to stay away from this master, in milliseconds.
+        /// The time to wait before reconnecting to this master, in milliseconds.
         retry_after_ms: u64,
     },
-    /// Said on a standby session: the master of the primary one does not answer the others. The
-    /// minion asks that one once more before it believes it.
+    /// A suggestion, sent on a standby session, to make that session the primary. It means that the
+    /// primary session's master has stopped responding to the other masters. The minion probes that
+    /// master once more before it switches.
     Promote {
-        /// The master that does not answer.
+        /// The master that is not responding.
         peer: MasterId,
-        /// When it is this minion's turn, in milliseconds: those of one dead master do not all come
-        /// at once.
+        /// The delay before this minion should switch, in milliseconds. The delays are staggered so
+        /// that the minions of a failed master do not all arrive at once.
         slot_ms: u64,
     },
-    /// Work through another master, which is to be reached before this session is left.
+    /// A request to switch to another master. The minion must connect to the new master before it
+    /// leaves its current one.
     Move {
-        /// Which one; the minion chooses if none is named. Said on a standby session, it is that
-        /// session's own master.
+        /// The master to switch to, or `None` to let the minion choose. On a standby session, this
+        /// is the session's own master.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         to: Option<MasterId>,
-        /// Why.
+        /// The reason for the move.
         reason: MoveReason,
-        /// How long the minion may take, in milliseconds; then it stays where it is.
+        /// The time allowed for the move, in milliseconds. After that, the minion stays with its
+        /// current master.
         within_ms: u64,
     },
-    /// A long message of the minion is still arriving. The minion's pings wait behind that message,
-    /// so this notice takes the place of pongs.
+    /// A notice that the master is still receiving a long message from the minion. The minion's
+    /// pings are queued behind that message, so this notice serves as a sign of life instead of
+    /// pongs.
     Receiving,
 }
 
@@ -338,35 +358,37 @@ impl Encoded for ToMinion {
     const KIND: u8 = 31;
 }
 
-/// What the truth thinks of a minion's key.
+/// The status of a minion's key in the replicated state, as reported to the minion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyStatus {
-    /// Waits for an operator. The session stays open and hears of the decision.
+    /// The key is waiting for an operator's decision. The session stays open, and the minion is
+    /// notified of the decision.
     Pending,
-    /// May work.
+    /// The key is accepted, so the minion may run jobs.
     Accepted {
-        /// The minion's number.
+        /// The minion's ordinal (its sequential number in the cluster).
         ordinal: Ordinal,
     },
-    /// Refused, and remembered.
+    /// The key was rejected, and stays on record as rejected.
     Rejected,
-    /// The id belongs to another key.
+    /// The minion id belongs to another key.
     Denied,
-    /// Two agents worked under this key at one time: neither works until an operator decides.
+    /// Two minion processes used this key at the same time. Neither may run jobs until an operator
+    /// intervenes.
     Cloned,
-    /// The key was deleted; enrol again.
+    /// The key was deleted. The minion must enrol again.
     Deleted,
 }
 
-/// The right to listen to one master's fan-out.
+/// The credentials that a minion needs to subscribe to a master's fan-out (its broadcast channel).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Grant {
-    /// The master's own address for it. A minion uses only the port, with the host at which it
-    /// reached the session, because the master cannot know how it is reached from the minion's
+    /// The address of the fan-out as the master sees it. A minion uses only the port, together with
+    /// the host of its session, because the master cannot know its own address in the minion's
     /// network.
     pub address: Address,
-    /// Admits its holder to the fan-out, once.
+    /// The single-use token for subscribing.
     pub capability: Capability,
-    /// Decrypts the frames.
+    /// The key that decrypts the broadcast frames.
     pub key: FanoutKey,
 }

@@ -6,80 +6,87 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The cluster settings that one master's configuration sets, by name.
+/// The values that one master's configuration file gives for cluster settings, by setting name.
 pub type ConfiguredSettings = BTreeMap<String, crate::Value>;
 
-/// All replicated settings with their defaults. `saltern config set NAME VALUE` changes one.
+/// The cluster-wide settings, which are replicated to every master. Change one with
+/// `saltern config set NAME VALUE`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
-    /// How long results are kept after their job ended, in seconds of logical time.
+    /// The time for which job results are retained after the job has ended, in seconds of cluster
+    /// time.
     pub keep_jobs_seconds: u64,
-    /// How long a job may be accepted when `--ttl` is not given, in milliseconds.
+    /// The time during which minions may accept a job if `--ttl` is not given, in milliseconds.
     pub job_ttl_ms: u64,
-    /// Most pending keys.
+    /// The maximum number of pending (unaccepted) minion keys.
     pub pending_keys_max: u32,
-    /// How long a pending key is remembered, in seconds.
+    /// The time for which a pending minion key is retained, in seconds.
     pub pending_keys_seconds: u64,
-    /// Most jobs open at one time.
+    /// The maximum number of jobs that may be open at the same time.
     pub open_jobs_max: u32,
-    /// Largest return over all parts, in bytes.
+    /// The maximum total size of one minion's return for one job, in bytes.
     pub return_bytes_max: u64,
-    /// Milliseconds between two keepalives of a master.
+    /// The interval between the keepalives that a master sends to its minions, in milliseconds.
     pub keepalive_interval_ms: u64,
-    /// How long a master without quorum contact still lets minions attach, in seconds.
+    /// The time for which a master that has lost contact with the quorum still lets minions
+    /// connect, in seconds.
     pub auth_max_stale_seconds: u64,
-    /// Whether new keys are accepted without an operator. For test beds.
+    /// Whether new minion keys are accepted without an operator. Intended for test environments.
     pub auto_accept: bool,
-    /// How fast a master sends a snapshot to another one at most, in MiB per second; 0 for as fast
-    /// as it goes.
+    /// The maximum rate at which a master sends a snapshot to another master, in MiB per second. 0
+    /// means unlimited.
     pub snapshot_mib_per_second: u64,
-    /// How far apart the masters are: `auto`, `lan`, `metro` or `geo`.
+    /// The Raft timing profile for the latency between the masters: `auto`, `lan`, `metro` or
+    /// `geo`.
     pub profile: ProfileChoice,
-    /// What the profile came to. It follows `profile` and is not set by hand.
+    /// The timing profile in effect. It is derived from `profile` and cannot be set directly.
     pub timing: Profile,
-    /// The region whose masters are to lead; empty for none.
+    /// The region that should hold the Raft leader. Empty for no preference.
     pub preferred_region: String,
-    /// How long a master of that region has to be well before it is given the leadership, in
-    /// seconds.
+    /// The time for which a master in `preferred_region` must be healthy before leadership is
+    /// transferred to it, in seconds.
     pub preferred_region_seconds: u64,
-    /// Whether a voter that is gone for `auto_replace_seconds` gives its vote to a learner of its
-    /// region that has caught up.
+    /// Whether a voter that has been unreachable for `auto_replace_seconds` is replaced by an
+    /// up-to-date learner from the same region.
     pub auto_replace: bool,
-    /// How long a voter must have been out of reach before it is replaced, in seconds of the
+    /// The time for which a voter must be unreachable before it is replaced, in seconds on the
     /// leader's own clock.
     pub auto_replace_seconds: u64,
-    /// Voters that must answer after a replacement: with fewer, no master is replaced without an
-    /// operator.
+    /// The minimum number of voters that must be reachable after an automatic replacement. With
+    /// fewer, only an operator can replace a master.
     pub min_voters: u32,
-    /// How long a draining master takes to ask its minions to move, one after the other, in
-    /// milliseconds.
+    /// The period over which a draining master asks its minions, one by one, to move to other
+    /// masters, in milliseconds.
     pub drain_spread_ms: u64,
-    /// How long a minion may leave a job unaccepted before it is offered to it again for the first
-    /// time, in milliseconds. The time doubles with every further offer, three times.
+    /// The delay before a job is offered again to a minion that has not accepted it, in
+    /// milliseconds. The delay doubles with each further offer, up to three times.
     pub offer_again_ms: u64,
-    /// How many minions a second each master lets attach at most; 0 for as many as it has measured
-    /// that it can.
+    /// The maximum number of minions per second that each master lets connect. With 0, each master
+    /// uses its own measured capacity.
     pub attach_per_second: u32,
-    /// Over how long the minions of a master that dies spread their first attempts at the others,
-    /// at most, in milliseconds; 0 for not at all. What is left after that, slots do. Minions obey
-    /// half a minute and no more.
+    /// The maximum period over which the minions of a failed master spread their first attempts to
+    /// connect to other masters, in milliseconds. 0 disables the spreading, and minions cap the
+    /// value at 30 seconds. The masters handle any remaining overload by assigning time slots to
+    /// connecting minions.
     pub reconnect_window_ms_max: u64,
-    /// How long a master has to be well before minions that would rather be there come back to it,
-    /// in seconds.
+    /// The time for which a master must be healthy before the minions that prefer it move back to
+    /// it, in seconds.
     pub failback_seconds: u64,
-    /// How many minions come back to one master a second, at most.
+    /// The maximum number of minions per second that move back to one master.
     pub failback_per_second: u32,
-    /// How long who did what is kept, in seconds of logical time.
+    /// The time for which audit log entries are retained, in seconds of cluster time.
     pub audit_keep_seconds: u64,
-    /// Requests a second that one token, and one address, gets from one master; 0 for as many as it
-    /// asks. Not for the socket.
+    /// The maximum number of API requests per second that a master serves for each token and for
+    /// each client address. 0 means unlimited. The limit does not apply to the master's Unix
+    /// socket.
     pub api_requests_per_second: u32,
-    /// Whether operators who administer may make drills: faults on purpose, for a while.
+    /// Whether admins may run drills, which deliberately inject faults for a limited time.
     pub drills_allowed: bool,
-    /// What the newest canary of a drill wrote; nothing depends on it.
+    /// The value of the most recent test write (canary) made by a drill. It has no other effect.
     pub drill_canary: u64,
-    /// Bytes that each minion may leave on a master with `cp.push`; 0 refuses it.
+    /// The maximum number of bytes that each minion may store on a master with `cp.push`. 0
+    /// disables `cp.push`.
     pub file_recv_bytes_max: u64,
 }
 
@@ -95,8 +102,8 @@ impl Default for Settings {
             keepalive_interval_ms: 5_000,
             auth_max_stale_seconds: 24 * 3600,
             auto_accept: false,
-            // Half of what a gigabit network carries: the rest belongs to entries, jobs and
-            // heartbeats.
+            // This is half the capacity of a gigabit network. The rest is left for log entries,
+            // jobs and heartbeats.
             snapshot_mib_per_second: 64,
             profile: ProfileChoice::Auto,
             timing: Profile::Lan,
@@ -121,25 +128,25 @@ impl Default for Settings {
     }
 }
 
-/// Why a setting was not changed.
+/// The reason why a cluster setting could not be changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SettingError {
     /// There is no such setting.
     #[error("there is no setting {name:?}; there are {known}")]
     Unknown {
-        /// What was asked for.
+        /// The requested name.
         name: String,
-        /// What there is, comma separated.
+        /// The names of all settings, separated by commas.
         known: String,
     },
-    /// The value does not fit.
+    /// The value has the wrong type or is out of range for the setting.
     #[error("{value} does not fit the setting {name}: {cause}")]
     Value {
-        /// Which setting.
+        /// The name of the setting.
         name: String,
-        /// The value as JSON.
+        /// The rejected value, as JSON.
         value: String,
-        /// Why.
+        /// The reason why the value was rejected.
         cause: String,
     },
 }
@@ -154,7 +161,8 @@ pub struct OverriddenSetting {
 }
 
 impl OverriddenSetting {
-    /// Says how to make the configuration and the cluster agree.
+    /// Returns instructions for the operator on how to make the master's configuration and the
+    /// cluster setting agree.
     pub fn remedy(&self) -> String {
         let Self { name, configured, .. } = self;
         format!(
@@ -194,27 +202,34 @@ impl Settings {
         configured.iter().filter_map(compare).collect()
     }
 
-    /// A copy with `name` set to `value`.
+    /// Returns a copy of the settings in which the setting `name` has the given `value`.
+    ///
+    /// Fails with `Unknown` if there is no such setting, and with `Value` if `value` does not
+    /// deserialize as the setting's type.
     pub fn with(&self, name: &str, value: &crate::Value) -> Result<Self, SettingError> {
-        let refuse = |cause: &dyn fmt::Display| SettingError::Value {
+        let invalid_value = |cause: &dyn fmt::Display| SettingError::Value {
             name: name.into(),
             value: value.to_string(),
             cause: cause.to_string(),
         };
-        let mut all = serde_json::to_value(self).map_err(|error| refuse(&error))?;
-        let known = all
+
+        // Go through JSON, so that the field can be looked up by name and serde validates the
+        // value.
+        let mut json = serde_json::to_value(self).map_err(|error| invalid_value(&error))?;
+        let known = json
             .as_object()
             .map(|map| map.keys().cloned().collect::<Vec<_>>().join(", "))
             .unwrap_or_default();
-        let Some(slot) = all.get_mut(name) else {
+        let Some(field) = json.get_mut(name) else {
             return Err(SettingError::Unknown { name: name.into(), known });
         };
 
-        *slot = value.clone();
-        let mut changed: Self = serde_json::from_value(all).map_err(|error| refuse(&error))?;
+        *field = value.clone();
+        let mut changed: Self =
+            serde_json::from_value(json).map_err(|error| invalid_value(&error))?;
 
-        // A profile that was chosen is in force; one that is left to measuring stays what it came
-        // to so far.
+        // A fixed profile takes effect immediately. With `auto`, the current timing stays in
+        // effect.
         if name == "profile" {
             changed.timing = changed.profile.fixed().unwrap_or(changed.timing);
         }

@@ -1,4 +1,5 @@
-//! The result of one state: state functions return it, and requisites are decided by it.
+//! The result of one Salt state. State functions return it, and requisites are evaluated against
+//! it.
 
 use crate::Value;
 use serde_json::json;

@@ -1,4 +1,5 @@
-//! Time as the cluster agrees on it. Durations on the wire are whole milliseconds, named `…_ms`.
+//! The cluster's logical time, and the formatting of durations. Durations in messages are whole
+//! milliseconds, in fields whose names end in `_ms`.
 
 use crate::cast;
 use schemars::JsonSchema;
@@ -6,51 +7,54 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// Logical time of the truth: microseconds since 1970-01-01 UTC, stamped by the leader and strictly
-/// rising from one log entry to the next. It follows the masters' wall clocks slowly; nothing
-/// compares clocks of two machines.
+/// The cluster time, in microseconds since 1970-01-01 UTC.
+///
+/// The leader assigns a time to each Raft log entry, and these times strictly increase. The cluster
+/// time gradually follows the masters' wall clocks, but the clocks of two machines are never
+/// compared.
 #[derive(
     Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(transparent)]
 pub struct LogicalTime(u64);
 
-/// One past the last microsecond that four-digit years can name: 9999-12-31T23:59:59.999999Z is the
-/// last.
+/// The exclusive upper bound of [`LogicalTime`], in microseconds. The last valid time is
+/// 9999-12-31T23:59:59.999999Z, so that the year always has four digits.
 const MICROS_END: u64 = 253_402_300_800_000_000;
 
 impl LogicalTime {
-    /// Before every entry.
+    /// The Unix epoch, which is earlier than the time of every log entry.
     pub const ZERO: Self = Self(0);
 
-    /// From microseconds since the epoch; later than the year 9999 is held at its last microsecond.
+    /// Creates a time from microseconds since the Unix epoch. Later times than the end of the year
+    /// 9999 are clamped to that point.
     pub fn from_unix_micros(micros: u64) -> Self {
         Self(micros.min(MICROS_END - 1))
     }
 
-    /// Microseconds since the epoch.
+    /// Returns the number of microseconds since the Unix epoch.
     pub fn unix_micros(self) -> u64 {
         self.0
     }
 
-    /// This time moved forward by `duration`.
+    /// Returns this time plus `duration`, saturating at the end of the year 9999.
     pub fn plus(self, duration: Duration) -> Self {
         let micros = cast::micros(duration);
         Self::from_unix_micros(self.0.saturating_add(micros))
     }
 
-    /// What has passed since `earlier`, zero if it lies ahead.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is actually later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 
-    /// `YYYYMMDD` in UTC as a number.
+    /// Returns the UTC date as a number with the decimal digits `YYYYMMDD`.
     pub(crate) fn civil_day_digits(self) -> u64 {
         let (year, month, day) = civil_from_days(self.0 / 86_400_000_000);
         year * 10_000 + month * 100 + day
     }
 
-    /// `hhmmssffffff` in UTC as a number.
+    /// Returns the UTC time of day as a number with the decimal digits `hhmmssffffff`.
     pub(crate) fn civil_micros_digits(self) -> u64 {
         let micros_of_day = self.0 % 86_400_000_000;
         let seconds = micros_of_day / 1_000_000;
@@ -59,8 +63,10 @@ impl LogicalTime {
     }
 }
 
-/// Year, month and day of a day number since the epoch. Howard Hinnant, "chrono-compatible
-/// low-level date algorithms", `civil_from_days`, restricted to days since 1970.
+/// Converts a number of days since 1970-01-01 to `(year, month, day)`.
+///
+/// This is `civil_from_days` from Howard Hinnant's "chrono-compatible low-level date algorithms",
+/// restricted to dates from 1970 on.
 fn civil_from_days(days: u64) -> (u64, u64, u64) {
     let shifted = days + 719_468;
     let era = shifted / 146_097;
@@ -76,7 +82,7 @@ fn civil_from_days(days: u64) -> (u64, u64, u64) {
 }
 
 impl fmt::Display for LogicalTime {
-    /// RFC 3339 in UTC with microseconds.
+    /// Formats the time as RFC 3339 in UTC, with microseconds.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (year, month, day) = civil_from_days(self.0 / 86_400_000_000);
         let seconds = self.0 % 86_400_000_000 / 1_000_000;
@@ -94,8 +100,8 @@ impl fmt::Debug for LogicalTime {
     }
 }
 
-/// The units in which [`human`] writes a duration, largest first: each with its name, its length in
-/// microseconds, and the count from which it is used.
+/// The units that [`human`] uses, largest first. Each entry holds the unit's name, its length in
+/// microseconds, and the smallest count for which the unit is used.
 const UNITS: [(&str, u64, u64); 4] = [
     ("days", 86_400_000_000, 2),
     ("h", 3_600_000_000, 2),
@@ -149,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_duration_is_written_in_the_unit_that_suits_it() {
-        for (millis, expect) in [
+        for (millis, expected) in [
             (0, "0 ms"),
             (7, "7 ms"),
             (999, "999 ms"),
@@ -163,7 +169,7 @@ mod tests {
             (200_000_000, "2.3 days"),
             (864_000_000, "10 days"),
         ] {
-            assert_eq!(human_millis(millis), expect);
+            assert_eq!(human_millis(millis), expected);
         }
 
         assert_eq!(human(Duration::from_micros(1_250)), "1.2 ms");
@@ -178,13 +184,13 @@ mod tests {
 
     #[test]
     fn prints_as_utc() {
-        for (micros, expect) in [
+        for (micros, expected) in [
             (0, "1970-01-01T00:00:00.000000Z"),
             (951_782_400_000_001, "2000-02-29T00:00:00.000001Z"),
             (1_795_392_390_290_128, "2026-11-23T00:06:30.290128Z"),
             (u64::MAX, "9999-12-31T23:59:59.999999Z"),
         ] {
-            assert_eq!(LogicalTime::from_unix_micros(micros).to_string(), expect);
+            assert_eq!(LogicalTime::from_unix_micros(micros).to_string(), expected);
         }
     }
 

@@ -1,17 +1,19 @@
-//! W3C trace context: under which trace a job runs, from the client that submitted it down to the
-//! minion.
+//! W3C trace context, which links a job to a distributed trace from the submitting client down to
+//! the minion.
 
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// The header in which it comes.
+/// The name of the HTTP header that carries the W3C trace context.
 pub const TRACE_HEADER: &str = "traceparent";
 
-/// Length of the text: version, 32 digits of the trace, 16 of the parent, flags.
+/// The length of a `traceparent` value: the version (2 digits), trace id (32), parent id (16) and
+/// flags (2), separated by hyphens.
 const CHARS: usize = 2 + 1 + 32 + 1 + 16 + 1 + 2;
 
-/// An invalid traceparent. The receiver goes on without a trace, as the W3C recommends.
+/// The error for an invalid `traceparent` value. The receiver continues without a trace, as the W3C
+/// recommends.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this is no traceparent: write 00-TRACE-PARENT-FLAGS with 32, \
@@ -19,18 +21,19 @@ const CHARS: usize = 2 + 1 + 32 + 1 + 16 + 1 + 2;
 )]
 pub struct TraceError;
 
-/// `00-TRACE-PARENT-FLAGS`, checked (<https://www.w3.org/TR/trace-context/>, section 3.2).
+/// A validated W3C `traceparent` value of the form `00-TRACE-PARENT-FLAGS`
+/// (<https://www.w3.org/TR/trace-context/>, section 3.2).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize)]
 #[serde(transparent)]
 pub struct TraceParent(String);
 
 impl TraceParent {
-    /// The trace itself: 32 digits.
+    /// Returns the trace id, which has 32 hexadecimal digits.
     pub fn trace(&self) -> &str {
         self.0.get(3..35).unwrap_or_default()
     }
 
-    /// The whole text.
+    /// Returns the complete `traceparent` value.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -46,19 +49,19 @@ impl FromStr for TraceParent {
     type Err = TraceError;
 
     fn from_str(text: &str) -> Result<Self, TraceError> {
-        let digits = |part: &str, length: usize| {
+        let is_hex = |part: &str, length: usize| {
             part.len() == length
                 && part.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
         };
 
-        let real = |part: &str, length: usize| {
-            digits(part, length) && part.bytes().any(|byte| byte != b'0')
+        let is_nonzero_hex = |part: &str, length: usize| {
+            is_hex(part, length) && part.bytes().any(|byte| byte != b'0')
         };
         let parts: Vec<&str> =
             if text.len() == CHARS { text.split('-').collect() } else { Vec::new() };
         match parts.as_slice() {
             ["00", trace, parent, flags]
-                if real(trace, 32) && real(parent, 16) && digits(flags, 2) =>
+                if is_nonzero_hex(trace, 32) && is_nonzero_hex(parent, 16) && is_hex(flags, 2) =>
             {
                 Ok(Self(text.to_owned()))
             }

@@ -1,8 +1,9 @@
-//! Plain words: texts that have no syntax in a target, a path, YAML or a command line.
+//! Validation of plain words: strings without characters that have a special meaning in a target, a
+//! path, YAML or a command line.
 
 use crate::limits::LABEL_BYTES_MAX;
 
-/// The error for a text that is not a plain word.
+/// The error for a string that is not a plain word, as defined by [`check_word`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{shown:?} is no {what}: use up to {LABEL_BYTES_MAX} of a-z A-Z 0-9 . \
@@ -15,8 +16,8 @@ pub struct WordError {
     what: String,
 }
 
-/// Checks the name of a secret, or the name or value of a label. `what` says which, for the
-/// message.
+/// Checks that `word` is a plain word, as required for the name of a secret and for the name or
+/// value of a label. `what` describes the word's purpose in the error message.
 ///
 /// Fails if `word` is too long, or would need quoting in a target, a path or YAML.
 pub fn check_word(what: &str, word: &str) -> Result<(), WordError> {

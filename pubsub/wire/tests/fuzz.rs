@@ -1,5 +1,5 @@
-//! Fuzz targets of everything that is read from outside by this crate's own public functions. How
-//! they work, and how to run them for long: `saltern_wire::testing::fuzz`.
+//! Fuzz targets for every public function of this crate that parses untrusted input.
+//! `saltern_wire::testing::fuzz` explains how they work and how to run them for longer.
 
 use roaring::RoaringBitmap;
 use saltern_wire::codec::{Encoded, decode, encode};
@@ -131,9 +131,11 @@ fn master_list() -> MasterList {
     }
 }
 
-/// The encoding of `value`, once the bytes that the first version wrote for it were read and meant
-/// the same. A fixture is never changed, only added (`UPDATE_FIXTURES=1` writes the ones that are
-/// missing): a master or minion of that version may be on the other side.
+/// Checks that the fixture `name`, which the first version wrote, still decodes to `value`. Returns
+/// the current encoding of `value`.
+///
+/// Fixtures are only added and never changed, because the peer may be a master or minion of that
+/// version. `UPDATE_FIXTURES=1` writes the missing ones.
 fn frozen<T: Encoded + PartialEq + Debug>(name: &str, value: &T) -> Vec<u8> {
     let path = format!("{}/tests/fixtures/frame-1-{name}.bin", env!("CARGO_MANIFEST_DIR"));
     if !Path::new(&path).exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
@@ -144,7 +146,8 @@ fn frozen<T: Encoded + PartialEq + Debug>(name: &str, value: &T) -> Vec<u8> {
     encode(value)
 }
 
-/// What decodes encodes to something that decodes to the same.
+/// Returns whether `bytes` decode as a `T`. If they do, asserts that the value survives encoding
+/// and decoding again.
 fn decodes<T: Encoded + PartialEq + Debug>(bytes: &[u8]) -> bool {
     let Ok(value) = decode::<T>(bytes) else { return false };
     let again = encode(&value);
@@ -206,6 +209,7 @@ fn fuzz_to_master() {
         }
     };
 
+    // Check each kind of message against its fixture, and offer it to the corpus.
     keep!("to_master", "attach", frozen("to_master-attach", &ToMaster::Attach(attach(false))));
     keep!(
         "to_master",
@@ -213,16 +217,18 @@ fn fuzz_to_master() {
         frozen("to_master-attach_credit", &ToMaster::Attach(attach(true)))
     );
     keep!("to_master", "want", frozen("to_master-want", &ToMaster::Want { bytes: 3 << 20 }));
-    let waits = SessionRole::Standby { primary: MasterId(2), preferred: true };
-    let standby = Attach { role: waits, ..attach(false) };
+    let standby_role = SessionRole::Standby { primary: MasterId(2), preferred: true };
+    let standby = Attach { role: standby_role, ..attach(false) };
     keep!("to_master", "standby", frozen("to_master-standby", &ToMaster::Attach(standby)));
-    let works = SessionRole::Primary { moved: Some(MoveReason::Lost) };
-    keep!("to_master", "role", frozen("to_master-role", &ToMaster::Role(works)));
+    let primary_role = SessionRole::Primary { moved: Some(MoveReason::Lost) };
+    keep!("to_master", "role", frozen("to_master-role", &ToMaster::Role(primary_role)));
     keep!(
         "to_master",
         "ping",
         frozen("to_master-ping", &ToMaster::Ping { sequence: 1, round_trip_us: None })
     );
+
+    // Do the same for each kind of call.
     let parts = ReturnPart::split(jid(), &outcome()).expect("it is small");
     let stamp = MineStamp { incarnation: 5, counter: 1 };
 
@@ -253,6 +259,8 @@ fn fuzz_to_minion() {
     let entry =
         MineEntry { minion, function: "x.y".into(), value: Value::Null, stamp, readers: None };
     let reply = |result| ToMinion::Reply { sequence: 1, revision: LogIndex(9), result };
+
+    // Check each kind of message against its fixture, and offer it to the corpus.
     for (name, message) in [
         ("standing", ToMinion::KeyStatus(KeyStatus::Accepted { ordinal: Ordinal(4) })),
         ("directory", ToMinion::MasterList(Signed::new(&master_list(), &master()))),
@@ -283,7 +291,7 @@ fn fuzz_fanout_frame() {
     const NOW: Duration = Duration::from_secs(100);
     let mut sealer = FrameSealer::new(key(1), master());
     let genuine = [Broadcast::Keepalive(keepalive()), Broadcast::Job(offer())]
-        .map(|said| sealer.seal(&said).expect("short"));
+        .map(|broadcast| sealer.seal(&broadcast).expect("short"));
     keep!("fanout_frame", "keepalive", genuine[0]);
     keep!("fanout_frame", "job", genuine[1]);
 
@@ -308,6 +316,7 @@ fn fuzz_target() {
         TargetKind::Compound,
     ];
 
+    // An input is one byte that selects the kind of target, followed by the expression.
     for (kind, name, expression) in [
         (0_u8, "glob", "web-[0-9]*.example.?"),
         (1, "regex", "web-(1|2)\\d+[a-z]{1,3}"),
@@ -326,15 +335,17 @@ fn fuzz_target() {
         let kind = kinds[usize::from(*kind) % kinds.len()];
         let target = Target { kind, expression: String::from_utf8_lossy(expression).into_owned() };
 
+        // A compiled target must not hold more memory than it was charged for.
         let mut budget = Budget::full();
         let mut compiled = None;
-        let kept = allocation_counter::measure(|| compiled = Some(target.job_matcher(&mut budget)))
-            .bytes_current;
+        let retained_bytes =
+            allocation_counter::measure(|| compiled = Some(target.job_matcher(&mut budget)))
+                .bytes_current;
         let accepted = match compiled.expect("it ran") {
             Ok(matcher) => {
                 assert!(
-                    kept <= budget.bytes() as i64,
-                    "it holds {kept} bytes and was charged for {}",
+                    retained_bytes <= budget.bytes() as i64,
+                    "it holds {retained_bytes} bytes and was charged for {}",
                     budget.bytes()
                 );
                 ids.iter()
@@ -346,6 +357,7 @@ fn fuzz_target() {
             }
         };
 
+        // Without regular expressions, the steps must be linear in the length of the input.
         let has_regex = kind == TargetKind::Regex
             || ["E@", "J@"].iter().any(|word| target.expression.contains(word));
         assert!(
@@ -357,7 +369,8 @@ fn fuzz_target() {
     });
 }
 
-/// What parses is written as something that parses to the same.
+/// Returns whether `text` parses as a `T`. If it does, asserts that the value survives formatting
+/// and parsing again.
 fn reads<T: FromStr + Display + PartialEq + Debug>(text: &str) -> bool {
     let Ok(value) = text.parse::<T>() else { return false };
     let again = value.to_string();
@@ -370,6 +383,7 @@ fn reads<T: FromStr + Display + PartialEq + Debug>(text: &str) -> bool {
 
 #[test]
 fn fuzz_names() {
+    // An input is one byte that selects the type, followed by the text to parse.
     for (kind, text) in [
         (0_u8, "web-1.example.com"),
         (1, "20231114221320000001"),

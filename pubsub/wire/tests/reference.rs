@@ -7,7 +7,7 @@ use std::path::Path;
 
 const HEAD: &str = include_str!("reference_head.md");
 
-/// Returns the name of a flag on the page.
+/// Returns the label that the reference page uses for `flag`.
 fn label(flag: Flag) -> String {
     match flag {
         Flag::Constant => "constant".into(),

@@ -1,8 +1,9 @@
-//! Patterns for the arguments of a function, after `args` and `kwargs` of Salt's `publisher_acl`.
+//! Patterns that restrict the arguments of a function, modelled on `args` and `kwargs` in Salt's
+//! `publisher_acl`.
 //!
-//! Two rules are stricter than Salt's: a pattern has to match the whole argument, and an argument
-//! without a pattern is refused. Otherwise `uptime` would allow `uptime; id`, and `env=` or
-//! `shell=` would turn any command into another one.
+//! Two rules are stricter than in Salt. A pattern must match the whole argument, or else `uptime`
+//! would allow `uptime; id`. An argument without a pattern is rejected, or else `env=` or `shell=`
+//! could turn an allowed command into a different one.
 
 use super::{AccessError, PATTERNS_MAX, shown};
 use crate::Value;
@@ -17,22 +18,24 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Memory that one compiled pattern may take, in bytes: apply compiles those of a function for each
-/// of its jobs.
+/// The maximum memory for one compiled argument pattern, in bytes. It is limited because the state
+/// machine compiles a function's patterns again for every job.
 const REGEX_BYTES_MAX: usize = 1024 * 1024;
 
-/// How many times the compilation of a pattern is charged. It happens in apply, where it delays
-/// every other write, so a token's patterns get only this fraction of the time that a target may
-/// take: about 30 ms.
+/// The factor by which the cost of compiling an argument pattern is multiplied before it is charged
+/// to the work budget.
+///
+/// Compilation happens in the state machine, where it delays every other write. With this factor, a
+/// token's patterns get an eighth of the time allowed for a target, which is about 30 ms.
 const COMPILE_WEIGHT: u64 = 8;
 
-/// Functions that an operator may run with certain arguments only. An argument counts the same by
-/// position and by name; one that is left out counts as empty text, and one that is no text as its
-/// JSON.
+/// A permission to run certain functions only with arguments that match regular expressions. An
+/// argument is checked in the same way whether it is passed by position or by name. A missing
+/// argument is matched as an empty string, and an argument that is not a string is matched as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CallPattern {
-    /// A glob of functions.
+    /// A glob of the function names that this permission applies to.
     pub function: String,
     /// Regular expressions for the positional arguments, in order.
     #[serde(default)]
@@ -42,7 +45,7 @@ pub struct CallPattern {
     pub kwargs: BTreeMap<String, String>,
 }
 
-/// Which argument of a call.
+/// The name or position that identifies one argument of a call.
 #[derive(PartialEq)]
 enum Slot<'a> {
     Named(&'a str),
@@ -50,7 +53,10 @@ enum Slot<'a> {
 }
 
 impl CallPattern {
-    /// Refuses patterns that are too many, no regular expressions, or too expensive to compile.
+    /// Validates the function glob and the argument patterns.
+    ///
+    /// Fails if the glob is empty or too long, or if the patterns are too many, are not valid
+    /// regular expressions, or are too expensive to compile within `budget`.
     pub(super) fn check(&self, budget: &mut Budget) -> Result<(), AccessError> {
         if !(1..=FUNCTION_NAME_BYTES_MAX).contains(&self.function.len()) {
             return Err(AccessError::Pattern(
@@ -66,10 +72,9 @@ impl CallPattern {
         }
 
         for pattern in self.args.iter().chain(self.kwargs.values()) {
-            if anchored(pattern, budget)
-                .map_err(|over| AccessError::Cost("arguments", over))?
-                .is_none()
-            {
+            let compiled =
+                anchored(pattern, budget).map_err(|over| AccessError::Cost("arguments", over))?;
+            if compiled.is_none() {
                 return Err(AccessError::Regex(shown(pattern)));
             }
         }
@@ -77,12 +82,15 @@ impl CallPattern {
         Ok(())
     }
 
-    /// Whether it is about `function`.
+    /// Returns whether this pattern's function glob matches `function`.
     pub(super) fn covers(&self, function: &str) -> bool {
         Glob::new(&self.function).matches(function)
     }
 
-    /// Whether the arguments of `call`, whose function it covers, fit.
+    /// Returns whether the arguments of `call` match these patterns. The caller must already have
+    /// checked that the function matches.
+    ///
+    /// Fails if compiling or matching the patterns exceeds `budget`.
     pub(super) fn allows(
         &self,
         call: &Invocation,
@@ -90,23 +98,29 @@ impl CallPattern {
     ) -> Result<bool, OverBudget> {
         let patterns = slots(&call.function, &self.args, &self.kwargs);
         let given = slots(&call.function, &call.arguments, &call.keywords);
-        if !given.iter().all(|(slot, _)| patterns.iter().any(|(at, _)| at == slot)) {
+
+        // Reject any argument that has no pattern.
+        if !given.iter().all(|(key, _)| patterns.iter().any(|(other_key, _)| other_key == key)) {
             return Ok(false);
         }
 
-        for (slot, pattern) in &patterns {
-            let mut values = given.iter().filter(|(at, _)| at == slot).map(|(_, value)| *value);
+        // Each pattern must match its argument. A missing argument counts as an empty string.
+        for (key, pattern) in &patterns {
+            let mut values =
+                given.iter().filter(|(other_key, _)| other_key == key).map(|(_, value)| *value);
             let text = match values.next() {
                 None | Some(Value::Null) => String::new(),
                 Some(Value::String(text)) => text.clone(),
                 Some(other) => other.to_string(),
             };
+
+            // Reject an argument that is passed both by position and by name.
             if values.next().is_some() {
                 return Ok(false);
             }
 
-            // This runs in apply. It charges for the worst case, which does not depend on the
-            // version of the engine.
+            // This runs in the state machine and must be deterministic. So charge for the worst
+            // case, which does not depend on the version of the regex engine.
             let Some((regex, steps_per_byte)) = anchored(pattern, budget)? else {
                 return Ok(false);
             };
@@ -122,7 +136,7 @@ impl CallPattern {
 }
 
 impl fmt::Display for CallPattern {
-    /// `cmd.run(uptime, runas=www)`.
+    /// Formats the pattern like a call, such as `cmd.run(uptime, runas=www)`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let named = self.kwargs.iter().map(|(name, pattern)| format!("{name}={pattern}"));
         write!(
@@ -134,35 +148,43 @@ impl fmt::Display for CallPattern {
     }
 }
 
-/// Positional and named things under the names of the parameters that take them.
+/// Pairs each positional and named item (an argument or its pattern) with the key of the parameter
+/// of `function` that it belongs to.
+///
+/// A positional item is keyed by its parameter's name if the catalog has a single-valued parameter
+/// at that position. This makes positional and keyword arguments comparable.
 fn slots<'a, T>(
     function: &str,
     positional: &'a [T],
     named: impl IntoIterator<Item = (&'a String, &'a T)>,
 ) -> Vec<(Slot<'a>, &'a T)> {
     let parameters = catalog::parameters_of(function).unwrap_or_default();
-    let slot = |position| match catalog::by_position(parameters, position) {
+    let key_at = |position| match catalog::by_position(parameters, position) {
         Some(parameter) if parameter.is_single() => Slot::Named(parameter.name),
         Some(_) | None => Slot::Position(position),
     };
     (0..)
-        .map(slot)
+        .map(key_at)
         .zip(positional)
-        .chain(named.into_iter().map(|(name, thing)| (Slot::Named(name), thing)))
+        .chain(named.into_iter().map(|(name, item)| (Slot::Named(name), item)))
         .collect()
 }
 
-/// Compiles `pattern` to match all of a text, and returns it with the most steps that it takes for
-/// a byte. `None` if it is invalid.
+/// Compiles `pattern` into a regex that must match a whole string. Returns the regex and its
+/// worst-case number of steps per input byte, or `None` if the pattern is invalid or too large.
+///
+/// Fails if compiling exceeds `budget`.
 fn anchored(pattern: &str, budget: &mut Budget) -> Result<Option<(Regex, u64)>, OverBudget> {
     let steps_before = budget.steps();
 
-    // By itself first: `a)|(b` would break out of the anchors.
+    // Parse the pattern without the anchors first, because `a)|(b` would break out of them.
     let nodes = match regex_cost::parse(pattern, Subject::Argument, budget) {
         Ok(parsed) => parsed.nodes,
         Err(ParseError::Syntax(_)) => return Ok(None),
         Err(ParseError::Cost(over)) => return Err(over),
     };
+
+    // Parsing has charged the cost once. Charge the rest of `COMPILE_WEIGHT`.
     budget.spend((budget.steps() - steps_before).saturating_mul(COMPILE_WEIGHT - 1))?;
 
     let regex =
@@ -191,6 +213,8 @@ mod tests {
         let kwargs = [("cwd".into(), "/srv".into()), ("timeout".into(), "[0-9]*".into())].into();
         let pattern =
             CallPattern { function: "cmd.*".into(), args: vec!["uptime|df".into()], kwargs };
+
+        // The second positional parameter of `cmd.run` is `cwd`.
         for (words, allowed) in [
             (&["uptime", "cwd=/srv"][..], true),
             (&["df", "/srv", "timeout=5"], true),
@@ -213,6 +237,7 @@ mod tests {
             );
         }
 
+        // A pattern that would break out of the anchors is invalid.
         assert_eq!(pattern.check(&mut Budget::full()), Ok(()));
         assert_eq!(
             CallPattern { args: vec!["a)|(b".into()], ..pattern }.check(&mut Budget::full()),

@@ -1,19 +1,19 @@
-//! Who may do what: roles, what an operator is limited to, and API tokens as people carry them.
+//! Authorization: roles, the grants that limit them, and API tokens.
 //!
-//! ```text
-//!   slt_<16 digits: which token>_<64 digits: its secret>        the truth holds the first half and a public key derived from both
-//! ```
+//! An API token has the form `slt_<id: 16 digits>_<secret: 64 digits>`. The replicated state stores
+//! only the id and a public key derived from the whole token. Each token has a [`Grant`], which
+//! consists of a role and patterns:
 //!
-//! | role | may |
-//! |---|---|
-//! | viewer | look at everything but what opens the cluster (backups, join tokens); with patterns of targets, at those minions only |
-//! | operator | look at the minions that fit its patterns; start, hold and end jobs: functions *and* minions that fit them; push where it is told |
-//! | admin | everything |
+//! - A viewer may read everything except data that gives access to the cluster (backups and join
+//!   tokens). If the grant has target patterns, the viewer may read only the matching minions.
+//! - An operator may read the minions that match its target patterns. It may start, pause and kill
+//!   jobs whose function *and* minions match its patterns, and push where its push patterns allow.
+//! - An admin may do everything.
 //!
-//! **Invariants.** Nothing is allowed by absence: a grant of an operator without functions or
-//! without targets allows nothing, and a job with an empty target set is outside of every grant.
-//! What a job reaches is decided by the minions that it is for, one by one, never by comparing what
-//! the operator wrote with a pattern.
+//! An empty list never gives an operator permission. An operator without function patterns or
+//! without target patterns can run nothing, and no operator may submit a job that targets no
+//! minion. A job is authorized by checking each minion that it targets, never by comparing its
+//! target expression with a pattern.
 
 mod call;
 pub mod proof;
@@ -33,39 +33,40 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// Most patterns of one kind in a grant: every minion of a job is held against each of them, in
-/// apply.
+/// The maximum number of patterns of one kind in a grant. It is limited because the state machine
+/// matches every minion of a job against each pattern.
 pub const PATTERNS_MAX: usize = 64;
 
-/// Most steps that all globs of one kind in a grant may take for one name, in the worst case. Reads
-/// match them against every minion, without a budget of their own.
+/// The maximum worst-case number of steps for matching one name against all globs of one kind in a
+/// grant. It is needed because read requests match these globs against every minion without a
+/// budget of their own.
 const GLOB_STEPS_MAX: u64 = 32_000;
 
-/// What patterns of minions are called.
+/// The name of a grant's minion patterns in error messages.
 const TARGETS: &str = "targets";
 
-/// What a token's text begins with, so that a leaked one is found by those who look for such.
+/// The prefix of every API token, which lets secret scanners recognize leaked tokens.
 pub const TOKEN_PREFIX: &str = "slt_";
 
-/// Length of a token's text: the prefix, 16 digits, an underscore, 64 digits.
+/// The length of an API token: the prefix, 16 digits, an underscore and 64 digits.
 pub const TOKEN_CHARS: usize = TOKEN_PREFIX.len() + 16 + 1 + 64;
 
-/// What a caller may do, in general. Ordered: who may more is larger.
+/// The general level of access of an API caller. Roles are ordered from least to most privileged.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// Looks.
+    /// May only read.
     Viewer,
-    /// Also runs what its grant names.
+    /// May also run the functions listed in its grant.
     Operator,
-    /// Everything.
+    /// May do everything.
     Admin,
 }
 
 impl Role {
-    /// The word for it.
+    /// Returns the lower-case name of the role.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -92,54 +93,56 @@ impl FromStr for Role {
     }
 }
 
-/// A text or a grant that is none.
+/// The reason why a role, token, token name or grant is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AccessError {
-    /// No role.
+    /// The string is not the name of a role.
     #[error("{0:?} is no role: use viewer, operator or admin")]
     Role(String),
-    /// No id of a token.
+    /// The string is not a token id.
     #[error(
         "{0:?} is no id of a token: it is 16 hexadecimal digits, \
          as `saltern token list` shows them"
     )]
     Id(String),
-    /// No token. The text is not repeated: it may be one with a slip.
+    /// The string is not an API token. The error omits the string, because it may be a real token
+    /// with a typo.
     #[error(
         "this is no API token: it is slt_, 16 hexadecimal digits, _ and 64 more; copy it whole"
     )]
     Token,
-    /// No name for a token.
+    /// The string is not a valid token name.
     #[error("{0:?} cannot name a token: use 1 to {NAME_BYTES_MAX} of a-z A-Z 0-9 . _ @ and -")]
     Name(String),
-    /// An operator who could do nothing.
+    /// An operator's grant has no pattern of the named kind, so it would allow nothing.
     #[error(
         "an operator needs at least one pattern of {0}: without any it may do nothing; \
          '*' is all of them"
     )]
     Empty(&'static str),
-    /// Patterns for a role that takes none.
+    /// The grant has patterns of the named kind, but its role does not use them.
     #[error("the role {0} has no patterns of {1}: leave them out, or make it an operator")]
     Idle(Role, &'static str),
-    /// Too many patterns.
+    /// The grant has more than [`PATTERNS_MAX`] patterns of the named kind.
     #[error(
         "{0} patterns of {1} are too many: at most {PATTERNS_MAX}; \
          put some together with *, ? and [...]"
     )]
     Many(usize, &'static str),
-    /// A pattern that can match nothing.
+    /// A pattern is empty, too long, or contains whitespace or control characters. The fields are
+    /// the pattern, its kind and the maximum length in bytes.
     #[error("{0:?} is no pattern of {1}: use 1 to {2} bytes without spaces")]
     Pattern(String, &'static str, usize),
-    /// A pattern of an argument that cannot be compiled.
+    /// An argument pattern is not a valid regular expression, or is too large to compile.
     #[error(
         "{0:?} is no regular expression, or too large a one: close its brackets, \
          and use no look-around"
     )]
     Regex(String),
-    /// Patterns that are too expensive together.
+    /// The patterns of the named kind are together too expensive to compile or match.
     #[error("the patterns of {0} are too expensive: they need {1}; use fewer or simpler ones")]
     Cost(&'static str, OverBudget),
-    /// A pattern of pushes that can match nothing.
+    /// A push pattern is malformed.
     #[error(
         "{0:?} is no right to push: write files/ or pillar/ and a glob of environments, \
          with + first for force"
@@ -147,123 +150,123 @@ pub enum AccessError {
     Push(String),
 }
 
-/// The beginning of a text that a client sent.
+/// Returns the first 80 characters of a client's input, for use in an error message.
 fn shown(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
-/// What a caller was given.
+/// The permissions of an API caller: a role, and patterns that limit the role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Grant {
-    /// In general.
+    /// The caller's general level of access.
     pub role: Role,
-    /// Of an operator: globs of the functions that it may run.
+    /// For an operator, globs of the functions that it may run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub functions: Vec<String>,
-    /// Of an operator: functions that it may run with certain arguments only.
+    /// For an operator, the functions that it may run only with certain arguments.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub calls: Vec<CallPattern>,
-    /// Of an operator: globs of the minions that it may reach and read about. Of a viewer: of those
-    /// that it may read about; none for all.
+    /// Globs of minion ids. An operator may run jobs on and read data of the matching minions only.
+    /// A viewer may read data of the matching minions, or of all minions if the list is empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<String>,
-    /// Of an operator: where it may push, as `files/base` or `pillar/dev-*`; with `+` first, also
-    /// by force.
+    /// For an operator, the environments that it may push to, such as `files/base` or
+    /// `pillar/dev-*`. A leading `+` also allows force pushes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub push: Vec<String>,
 }
 
-/// Why a grant does not allow something, as a sentence that says what would help.
+/// The reason why a caller's grant does not allow a request. Each message also suggests a fix.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// The role is too small.
+    /// The caller's role is insufficient.
     #[error(
         "this needs the role {needs}, and {who} has the role {has}: \
          ask an admin for a token that may"
     )]
     Role {
-        /// Who asked.
+        /// The name of the caller.
         who: String,
-        /// What it has.
+        /// The caller's role.
         has: Role,
-        /// What it would need.
+        /// The required role.
         needs: Role,
     },
-    /// No pattern of functions fits.
+    /// The function matches none of the caller's function patterns.
     #[error(
         "{who} may not run {function}: its functions are {allowed}; \
          ask an admin for a token that may"
     )]
     Function {
-        /// Who asked.
+        /// The name of the caller.
         who: String,
-        /// What was asked for.
+        /// The requested function.
         function: String,
-        /// What it may run.
+        /// The functions that the caller may run.
         allowed: String,
     },
-    /// No pattern of arguments fits.
+    /// The arguments match none of the caller's argument patterns for the function.
     #[error(
         "{who} may not run {function} with these arguments: it may run {allowed}; \
          ask an admin for a token that may"
     )]
     Arguments {
-        /// Who asked.
+        /// The name of the caller.
         who: String,
-        /// What was asked for.
+        /// The requested function.
         function: String,
-        /// The patterns of that function.
+        /// The caller's argument patterns for the function.
         allowed: String,
     },
-    /// A minion is outside of the patterns of targets.
+    /// A targeted minion matches none of the caller's target patterns.
     #[error(
         "{who} may not reach {minion}: its targets are {allowed}; \
          narrow the target, or ask an admin for a token that may"
     )]
     Target {
-        /// Who asked.
+        /// The name of the caller.
         who: String,
-        /// Which minion.
+        /// The minion that the caller may not target.
         minion: String,
-        /// Whom it may reach.
+        /// The caller's target patterns.
         allowed: String,
     },
-    /// The patterns could not be checked within the budget.
+    /// Matching the job against the caller's patterns exceeded the work budget.
     #[error(
         "checking this job against the patterns of {who} needs {over}: pass shorter arguments, \
          target fewer minions, or ask an admin for a token with simpler patterns"
     )]
     Cost {
-        /// Who asked.
+        /// The name of the caller.
         who: String,
         /// The limit that was reached.
         over: OverBudget,
     },
-    /// No pattern of pushes fits.
+    /// None of the caller's push patterns allows the push.
     #[error(
         "{who} may not {verb} here: its rights to push are {has}; \
          ask an admin for a token with --push {needs}"
     )]
     Push {
-        /// Who asked.
+        /// The name of the caller.
         who: String,
-        /// What it tried.
+        /// The attempted action: "push" or "force a push".
         verb: &'static str,
-        /// The pattern that would allow it.
+        /// The push pattern that would allow the action.
         needs: String,
-        /// Its patterns.
+        /// The caller's push patterns.
         has: String,
     },
-    /// A job with an empty target set.
+    /// An operator submitted a job that targets no minion.
     #[error("{who} may not submit a job with an empty target set: name minions that are accepted")]
     NoTargets {
-        /// Who asked.
+        /// The name of the caller.
         who: String,
     },
 }
 
 impl Grant {
-    /// `role` without any pattern.
+    /// Creates a grant with the given role and no patterns.
     pub fn of(role: Role) -> Self {
         Self {
             role,
@@ -274,22 +277,30 @@ impl Grant {
         }
     }
 
-    /// Everything.
+    /// Creates a grant that allows everything.
     pub fn admin() -> Self {
         Self::of(Role::Admin)
     }
 
-    /// Looking only.
+    /// Creates a read-only grant for all minions.
     pub fn viewer() -> Self {
         Self::of(Role::Viewer)
     }
 
-    /// Refuses a grant whose patterns are invalid or do not fit its role.
+    /// Validates the grant.
+    ///
+    /// Fails if a pattern is malformed, if the patterns are too many or too expensive to match, if
+    /// the role does not use a kind of pattern that is given, or if an operator lacks function or
+    /// target patterns. An operator that only has push patterns is valid.
     pub fn check(&self) -> Result<(), AccessError> {
         self.check_push()?;
+
+        // A grant that only allows pushing needs no function or target patterns.
         if !self.push.is_empty() && self.runnable().is_empty() && self.targets.is_empty() {
             return Ok(());
         }
+
+        // Check the argument patterns.
         if !self.calls.is_empty() && self.role != Role::Operator {
             return Err(AccessError::Idle(self.role, "arguments"));
         }
@@ -299,101 +310,120 @@ impl Grant {
 
         let mut budget = Budget::full();
         self.calls.iter().try_for_each(|pattern| pattern.check(&mut budget))?;
+
+        // Check the globs of functions and of targets.
         let lists = [
             ("functions", &self.functions, FUNCTION_NAME_BYTES_MAX),
             (TARGETS, &self.targets, MINION_ID_BYTES_MAX),
         ];
 
-        for (what, patterns, bytes_max) in lists {
+        for (kind, patterns, bytes_max) in lists {
+            // An operator needs both kinds of globs, although argument patterns can replace the
+            // function globs. A viewer may only have target globs, and an admin may have none.
             match self.role {
                 Role::Operator
-                    if patterns.is_empty() && (what == TARGETS || self.calls.is_empty()) =>
+                    if patterns.is_empty() && (kind == TARGETS || self.calls.is_empty()) =>
                 {
-                    return Err(AccessError::Empty(what));
+                    return Err(AccessError::Empty(kind));
                 }
                 Role::Operator => {}
                 Role::Viewer | Role::Admin if patterns.is_empty() => continue,
-                Role::Viewer if what == TARGETS => {}
-                Role::Viewer | Role::Admin => return Err(AccessError::Idle(self.role, what)),
+                Role::Viewer if kind == TARGETS => {}
+                Role::Viewer | Role::Admin => return Err(AccessError::Idle(self.role, kind)),
             }
 
             if patterns.len() > PATTERNS_MAX {
-                return Err(AccessError::Many(patterns.len(), what));
+                return Err(AccessError::Many(patterns.len(), kind));
             }
 
-            let good = |text: &&String| {
+            let is_valid = |text: &&String| {
                 (1..=bytes_max).contains(&text.len())
-                    && !text.chars().any(|c| c.is_whitespace() || c.is_control())
+                    && !text
+                        .chars()
+                        .any(|character| character.is_whitespace() || character.is_control())
             };
-            if let Some(wrong) = patterns.iter().find(|text| !good(text)) {
-                return Err(AccessError::Pattern(shown(wrong), what, bytes_max));
+            if let Some(invalid) = patterns.iter().find(|text| !is_valid(text)) {
+                return Err(AccessError::Pattern(shown(invalid), kind, bytes_max));
             }
 
+            // Limit the worst-case cost of matching one name against all of these globs.
             let steps: u64 =
                 patterns.iter().map(|pattern| Glob::new(pattern).steps_max(bytes_max)).sum();
             if steps > GLOB_STEPS_MAX {
-                return Err(AccessError::Cost(what, OverBudget::Steps(GLOB_STEPS_MAX)));
+                return Err(AccessError::Cost(kind, OverBudget::Steps(GLOB_STEPS_MAX)));
             }
         }
 
         Ok(())
     }
 
-    /// The minions whose data its holder may read.
+    /// Returns the set of minions whose data the holder of this grant may read.
     pub fn sight(&self) -> Sight {
-        let is_whole = match self.role {
+        let role_reads_all = match self.role {
             Role::Admin => true,
             Role::Viewer => self.targets.is_empty(),
             Role::Operator => false,
         };
-        let is_whole = is_whole || self.targets.iter().any(|pattern| pattern == "*");
+        if role_reads_all || self.targets.iter().any(|pattern| pattern == "*") {
+            return Sight(None);
+        }
+
         let compile = |pattern: &String| (pattern.clone(), Glob::new(pattern));
-        Sight((!is_whole).then(|| self.targets.iter().map(compile).collect()))
+        Sight(Some(self.targets.iter().map(compile).collect()))
     }
 
-    /// Whether `who`, to whom this was given, has at least the role `needs`.
-    pub fn require(&self, who: &str, needs: Role) -> Result<(), Denied> {
+    /// Checks that this grant has at least the role `needs`. `caller` is the name of the grant's
+    /// holder, for the error message.
+    ///
+    /// Fails with [`Denied::Role`] if the grant's role is lower.
+    pub fn require(&self, caller: &str, needs: Role) -> Result<(), Denied> {
         if self.role >= needs {
             Ok(())
         } else {
-            Err(Denied::Role { who: who.into(), has: self.role, needs })
+            Err(Denied::Role { who: caller.into(), has: self.role, needs })
         }
     }
 
-    /// Whether `who`, the holder of this grant, may make `call` on all of `minions`. A limited
-    /// operator may not submit a job with an empty target set, which would pass the check of each
-    /// minion vacuously.
+    /// Checks that this grant allows running `call` on all of `minions`. `caller` is the name of
+    /// the grant's holder, for the error message. A `None` in `minions` stands for a minion whose
+    /// id is unknown, and matches no pattern.
+    ///
+    /// An admin is always allowed, and a viewer never. For an operator, this fails if the function,
+    /// the arguments or any minion do not match the grant's patterns, or if matching is too
+    /// expensive. It also fails if `minions` is empty, because the check of each minion would then
+    /// pass vacuously.
     pub fn may_run<'a>(
         &self,
-        who: &str,
+        caller: &str,
         call: &Invocation,
         minions: impl Iterator<Item = Option<&'a MinionId>>,
     ) -> Result<(), Denied> {
-        self.require(who, Role::Operator)?;
+        self.require(caller, Role::Operator)?;
         if self.role == Role::Admin {
             return Ok(());
         }
 
         let mut budget = Budget::full();
-        self.may_call(who, call, &mut budget)?;
+        self.may_call(caller, call, &mut budget)?;
 
+        // Every targeted minion must match at least one target pattern.
         let globs: Vec<Glob> = self.targets.iter().map(|pattern| Glob::new(pattern)).collect();
         let mut is_empty = true;
         for minion in minions {
             is_empty = false;
-            let fits = match minion {
+            let is_allowed = match minion {
                 Some(minion) => any_within(
-                    who,
+                    caller,
                     globs.iter().map(|glob| glob.matches_within(minion.as_str(), &mut budget)),
                 )?,
                 None => false,
             };
 
-            if !fits {
+            if !is_allowed {
                 let minion =
                     minion.map_or_else(|| "a minion without a name".into(), MinionId::to_string);
                 return Err(Denied::Target {
-                    who: who.into(),
+                    who: caller.into(),
                     minion,
                     allowed: list(&self.targets),
                 });
@@ -401,60 +431,71 @@ impl Grant {
         }
 
         if is_empty {
-            return Err(Denied::NoTargets { who: who.into() });
+            return Err(Denied::NoTargets { who: caller.into() });
         }
 
         Ok(())
     }
 
-    /// What it may run, for people: globs, then functions with the patterns of their arguments.
+    /// Returns the functions that this grant allows, for display. The function globs come first,
+    /// followed by the functions with argument patterns.
     pub fn runnable(&self) -> Vec<String> {
         self.functions.iter().cloned().chain(self.calls.iter().map(ToString::to_string)).collect()
     }
 
-    /// Patterns of arguments bind also where a glob of functions matches.
-    fn may_call(&self, who: &str, call: &Invocation, budget: &mut Budget) -> Result<(), Denied> {
-        let who = who.to_owned();
+    /// Checks that this grant allows the function and arguments of `call`.
+    ///
+    /// If the grant has argument patterns for the function, one of them must match, even if a
+    /// function glob also allows the function.
+    fn may_call(&self, caller: &str, call: &Invocation, budget: &mut Budget) -> Result<(), Denied> {
+        let caller = caller.to_owned();
         let function = shown(&call.function);
         let patterns: Vec<&CallPattern> =
             self.calls.iter().filter(|pattern| pattern.covers(&call.function)).collect();
         if patterns.is_empty()
             && !self.functions.iter().any(|glob| Glob::new(glob).matches(&call.function))
         {
-            return Err(Denied::Function { who, function, allowed: list(&self.runnable()) });
+            return Err(Denied::Function {
+                who: caller,
+                function,
+                allowed: list(&self.runnable()),
+            });
         }
 
         if !patterns.is_empty()
-            && !any_within(&who, patterns.iter().map(|pattern| pattern.allows(call, budget)))?
+            && !any_within(&caller, patterns.iter().map(|pattern| pattern.allows(call, budget)))?
         {
             let allowed: Vec<String> = patterns.iter().map(ToString::to_string).collect();
-            return Err(Denied::Arguments { who, function, allowed: list(&allowed) });
+            return Err(Denied::Arguments { who: caller, function, allowed: list(&allowed) });
         }
 
         Ok(())
     }
 }
 
-/// Returns whether any pattern fits. Denies `who` if the budget runs out before one does.
+/// Returns whether any of the lazily evaluated pattern matches in `results` is true.
+///
+/// Fails with [`Denied::Cost`] for `caller` if the work budget runs out before a match is found.
 fn any_within(
-    who: &str,
-    mut answers: impl Iterator<Item = Result<bool, OverBudget>>,
+    caller: &str,
+    mut results: impl Iterator<Item = Result<bool, OverBudget>>,
 ) -> Result<bool, Denied> {
-    let decisive = answers.find(|answer| *answer != Ok(false));
-    decisive.unwrap_or(Ok(false)).map_err(|over| Denied::Cost { who: who.into(), over })
+    let decisive = results.find(|result| *result != Ok(false));
+    decisive.unwrap_or(Ok(false)).map_err(|over| Denied::Cost { who: caller.into(), over })
 }
 
-/// The minions whose data a client may read. The default is all of them.
+/// The set of minions whose data an API client may read. It holds globs with their source text, or
+/// `None` (the default) for all minions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sight(Option<Arc<[(String, Glob)]>>);
 
 impl Sight {
-    /// Whether it covers all minions.
+    /// Returns whether the client may read the data of all minions.
     pub fn is_whole(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Whether that of `minion` is among it.
+    /// Returns whether the client may read the data of `minion`.
     pub fn has(&self, minion: &MinionId) -> bool {
         self.0
             .as_ref()
@@ -463,7 +504,7 @@ impl Sight {
 }
 
 impl fmt::Display for Sight {
-    /// The patterns, as they stand in a sentence.
+    /// Formats the scope as a comma-separated list of its globs, or as `all`.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(patterns) = &self.0 else { return out.pad("all") };
         let texts: Vec<String> = patterns.iter().map(|(text, _)| text.clone()).collect();
@@ -471,12 +512,12 @@ impl fmt::Display for Sight {
     }
 }
 
-/// Patterns in a sentence.
+/// Joins patterns with commas for a message, or returns `none` if there are none.
 fn list(patterns: &[String]) -> String {
     if patterns.is_empty() { "none".into() } else { patterns.join(", ") }
 }
 
-/// Which token: 16 hexadecimal digits. No secret.
+/// The public id of an API token or an enrolment secret, written as 16 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]
 #[schemars(with = "String", extend("pattern" = "^[0-9a-f]{16}$"))]
 pub struct TokenId(pub [u8; 8]);
@@ -505,7 +546,8 @@ impl FromStr for TokenId {
     }
 }
 
-/// One spelling of each name.
+/// Returns whether `text` has no upper-case letters. Requiring this gives each hexadecimal id or
+/// token exactly one spelling.
 fn is_lower(text: &str) -> bool {
     !text.bytes().any(|byte| byte.is_ascii_uppercase())
 }
@@ -522,16 +564,16 @@ impl<'de> Deserialize<'de> for TokenId {
     }
 }
 
-/// A whole token. Never shown by `Debug`.
+/// A complete API token, consisting of a public id and a secret. `Debug` does not print the secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ApiToken {
-    /// Which one it is.
+    /// The public id of the token.
     pub id: TokenId,
     secret: [u8; 32],
 }
 
 impl ApiToken {
-    /// From 40 unpredictable bytes.
+    /// Creates a token from 40 unpredictable bytes: 8 for the id and 32 for the secret.
     pub fn from_random(random: [u8; 40]) -> Self {
         let mut id = [0; 8];
         let mut secret = [0; 32];
@@ -540,13 +582,16 @@ impl ApiToken {
         Self { id: TokenId(id), secret }
     }
 
-    /// What the truth holds of it. It checks the token and proofs of it ([`crate::access::proof`]),
-    /// and makes neither.
+    /// Returns the public key derived from the token, which the cluster stores instead of the
+    /// token.
+    ///
+    /// The key can verify the token and proofs of it ([`crate::access::proof`]), but cannot be used
+    /// to create either.
     pub fn public_key(&self) -> PublicKey {
         public_key_of(&self.text())
     }
 
-    /// The text that its owner keeps.
+    /// Returns the token as the string that its owner stores, including the secret.
     pub fn text(&self) -> String {
         format!("{TOKEN_PREFIX}{}_{}", self.id, hex::encode(self.secret))
     }
@@ -573,43 +618,50 @@ impl FromStr for ApiToken {
     }
 }
 
-/// Refuses a text that cannot name a token.
+/// Validates the name of an API token.
+///
+/// Fails unless `name` has 1 to [`NAME_BYTES_MAX`] characters, all from `a-z A-Z 0-9 . _ @ -`.
 pub fn check_name(name: &str) -> Result<(), AccessError> {
     let allowed =
         |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'@' | b'-');
-    let sized = (1..=NAME_BYTES_MAX).contains(&name.len());
-    if sized && name.bytes().all(allowed) { Ok(()) } else { Err(AccessError::Name(shown(name))) }
+    let has_valid_length = (1..=NAME_BYTES_MAX).contains(&name.len());
+    if has_valid_length && name.bytes().all(allowed) {
+        Ok(())
+    } else {
+        Err(AccessError::Name(shown(name)))
+    }
 }
 
-/// On whose behalf a command is proposed. It travels with the command, so that every replica
-/// decides alike.
+/// The caller on whose behalf a Raft command is proposed. The actor is stored with the command, so
+/// that every replica makes the same authorization decision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Actor {
-    /// Its name: of the token, or of the user of the master's machine.
+    /// The name of the API token, or of the local user on the master's machine.
     pub name: String,
-    /// The role that it had where it asked. With a token, the truth's own record of that decides.
+    /// The caller's role at the master that received the request. If `token` is set, the token's
+    /// record in the replicated state takes precedence.
     pub role: Role,
-    /// The token that it showed. `None`: the master itself vouches for it (its socket's peer, its
-    /// bootstrap token).
+    /// The id of the token that the caller presented. `None` if the master itself vouches for the
+    /// caller, who used the master's Unix socket or its bootstrap token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<TokenId>,
 }
 
-/// A token as the truth holds it, without its hash.
+/// The stored metadata of an API token. It contains neither the secret nor the key derived from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenRecord {
-    /// Which one.
+    /// The public id of the token.
     pub id: TokenId,
-    /// Its name; no two tokens have the same.
+    /// The unique name of the token.
     pub name: String,
-    /// What it may.
+    /// The permissions of the token.
     #[serde(flatten)]
     pub grant: Grant,
-    /// When it was made.
+    /// The cluster time at which the token was created.
     pub created: LogicalTime,
-    /// By whom.
+    /// The name of the user who created the token.
     pub created_by: String,
-    /// When it ends.
+    /// The cluster time at which the token expires.
     pub expires: LogicalTime,
 }
 

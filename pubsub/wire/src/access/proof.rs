@@ -1,12 +1,11 @@
-//! How a client proves that it has an API token without sending it.
+//! Proofs with which a client shows that it has an API token without sending the token.
 //!
-//! ```text
-//!   token's text ─▶ an ed25519 key ─▶ signs the TLS connection's channel binding ─▶ Authorization: Saltern-Proof [ID.]SIGNATURE
-//! ```
+//! The client derives an ed25519 key from the token and signs the channel binding of its TLS
+//! connection. It sends the signature as `Authorization: Saltern-Proof [ID.]SIGNATURE`.
 //!
-//! A removed master keeps its certificate, so a client cannot tell it from a real one. But a proof
-//! that it receives is valid on that connection only, and its disk holds only the tokens' public
-//! keys. This works without a quorum.
+//! This protects tokens from a removed master, which still has its certificate and so looks genuine
+//! to a client. A proof that such a master receives is valid on that one connection only, and its
+//! disk holds only the tokens' public keys. This protection does not need a quorum.
 
 use crate::access::{ApiToken, TokenId};
 use crate::crypto::{Identity, PublicKey, Signature};
@@ -15,33 +14,36 @@ use std::fmt;
 /// The label under which both ends export a [`ChannelBinding`] from TLS (RFC 9266).
 pub const EXPORTER_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 
-/// The scheme in the header `Authorization`.
+/// The authentication scheme of a token proof in the `Authorization` header.
 const SCHEME: &str = "Saltern-Proof";
 
-/// The sort of statement that a token's key signs.
+/// The domain separation string for the signatures in token proofs.
 const CONTEXT: &str = "saltern token proof";
 
-/// What both ends of one TLS connection have, and no other connection.
+/// A value that both ends of a TLS connection can compute, and that is unique to that connection
+/// (RFC 9266).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChannelBinding(pub [u8; 32]);
 
-/// That the client of one connection has a token. Its `Display` is the value of the header
-/// `Authorization`.
+/// A signature that proves that the client of one TLS connection has an API token. Its `Display`
+/// output is the value of the `Authorization` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TokenProof {
-    /// Which token; `None` for a master's bootstrap token.
+    /// The id of the token, or `None` for a master's bootstrap token.
     pub id: Option<TokenId>,
     signature: Signature,
 }
 
 impl TokenProof {
-    /// Proves the token `text` on one connection.
-    pub fn new(text: &str, binding: &ChannelBinding) -> Self {
-        let id = text.parse::<ApiToken>().ok().map(|token| token.id);
-        Self { id, signature: key_of(text).sign(CONTEXT, &binding.0) }
+    /// Creates a proof of having the token `token_text`, valid only on the TLS connection with this
+    /// `binding`.
+    pub fn new(token_text: &str, binding: &ChannelBinding) -> Self {
+        let id = token_text.parse::<ApiToken>().ok().map(|token| token.id);
+        Self { id, signature: key_of(token_text).sign(CONTEXT, &binding.0) }
     }
 
-    /// Reads the value of the header `Authorization`, if it is a proof.
+    /// Parses the value of an `Authorization` header. Returns `None` if it has another scheme or is
+    /// malformed.
     pub fn parse(header: &str) -> Option<Self> {
         let (_, proof) =
             header.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case(SCHEME))?;
@@ -52,7 +54,8 @@ impl TokenProof {
         Some(Self { id, signature: signature.parse().ok()? })
     }
 
-    /// Whether it was made for this connection, with the token whose public key is `key`.
+    /// Returns whether this proof was made with the token whose public key is `key`, for the TLS
+    /// connection with this `binding`.
     pub fn proves(&self, key: &PublicKey, binding: &ChannelBinding) -> bool {
         key.verify(CONTEXT, &binding.0, &self.signature).is_ok()
     }
@@ -67,13 +70,14 @@ impl fmt::Display for TokenProof {
     }
 }
 
-/// The public key of the token `text`.
-pub fn public_key_of(text: &str) -> PublicKey {
-    key_of(text).public_key()
+/// Returns the public key derived from an API token or a bootstrap token.
+pub fn public_key_of(token_text: &str) -> PublicKey {
+    key_of(token_text).public_key()
 }
 
-fn key_of(text: &str) -> Identity {
-    Identity::from_seed(blake3::derive_key("saltern 2026 API token", text.as_bytes()))
+/// Derives the ed25519 signing key from the text of a token.
+fn key_of(token_text: &str) -> Identity {
+    Identity::from_seed(blake3::derive_key("saltern 2026 API token", token_text.as_bytes()))
 }
 
 #[cfg(test)]
@@ -83,13 +87,13 @@ mod tests {
     #[test]
     fn a_proof_is_good_for_one_token_on_one_connection() {
         let token = ApiToken::from_random([7; 40]);
-        let here = ChannelBinding([1; 32]);
-        for (text, id) in [(token.text(), Some(token.id)), ("bootstrap".into(), None)] {
-            let proof =
-                TokenProof::parse(&TokenProof::new(&text, &here).to_string()).expect("a proof");
-            assert!(proof.id == id && proof.proves(&public_key_of(&text), &here));
-            assert!(!proof.proves(&public_key_of(&text), &ChannelBinding([2; 32])));
-            assert!(!proof.proves(&public_key_of("another"), &here));
+        let binding = ChannelBinding([1; 32]);
+        for (token_text, id) in [(token.text(), Some(token.id)), ("bootstrap".into(), None)] {
+            let proof = TokenProof::parse(&TokenProof::new(&token_text, &binding).to_string())
+                .expect("a proof");
+            assert!(proof.id == id && proof.proves(&public_key_of(&token_text), &binding));
+            assert!(!proof.proves(&public_key_of(&token_text), &ChannelBinding([2; 32])));
+            assert!(!proof.proves(&public_key_of("another"), &binding));
         }
 
         assert_eq!(

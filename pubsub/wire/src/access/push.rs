@@ -1,33 +1,41 @@
-//! The right to push. No pattern of functions implies it: a pushed tree runs as root on every
-//! minion that applies it.
+//! The permission to push files. Function patterns never imply it, because a pushed state tree runs
+//! as root on every minion that applies it.
 
 use super::{AccessError, Denied, Grant, PATTERNS_MAX, Role, list, shown};
 use crate::files::{Environment, TreeKind};
 use crate::limits::NAME_BYTES_MAX;
 use crate::target::Glob;
 
-/// `files/base`, `pillar/dev-*`; with `+` before it, as in git's refspecs, also by force.
+/// A parsed push permission, such as `files/base` or `pillar/dev-*`. As in git refspecs, a leading
+/// `+` also allows force pushes.
 struct PushPattern<'a> {
     force: bool,
     tree: TreeKind,
+    /// A glob of environment names.
     environments: &'a str,
 }
 
 impl<'a> PushPattern<'a> {
+    /// Parses `[+]TREE/GLOB`. Returns `None` if the tree is unknown, or if the glob is empty, too
+    /// long or not printable ASCII.
     fn parse(text: &'a str) -> Option<Self> {
         let (tree, environments) = text.strip_prefix('+').unwrap_or(text).split_once('/')?;
-        let is_sized = (1..=NAME_BYTES_MAX).contains(&environments.len());
+        let has_valid_length = (1..=NAME_BYTES_MAX).contains(&environments.len());
         let pattern = Self { force: text.starts_with('+'), tree: tree.parse().ok()?, environments };
-        (is_sized && environments.bytes().all(|byte| byte.is_ascii_graphic())).then_some(pattern)
+        (has_valid_length && environments.bytes().all(|byte| byte.is_ascii_graphic()))
+            .then_some(pattern)
     }
 }
 
 impl Grant {
-    /// Whether `who`, the holder of this grant, may push to `environment`; with `force`, also drop
-    /// what was pushed before.
+    /// Checks that this grant allows pushing to `environment` of `tree`. With `force`, the push may
+    /// also discard previously pushed history. `caller` is the name of the grant's holder, for the
+    /// error message.
+    ///
+    /// Fails with [`Denied::Push`] unless the role is admin or a push pattern allows the push.
     pub fn may_push(
         &self,
-        who: &str,
+        caller: &str,
         tree: TreeKind,
         environment: &Environment,
         force: bool,
@@ -42,18 +50,20 @@ impl Grant {
 
         let (verb, sign) = if force { ("force a push", "+") } else { ("push", "") };
         Err(Denied::Push {
-            who: who.into(),
+            who: caller.into(),
             verb,
             needs: format!("{sign}{tree}/{environment}"),
             has: list(&self.push),
         })
     }
 
-    /// Whether its holder may push to any environment of `tree`.
+    /// Returns whether this grant allows pushing to at least one environment of `tree`.
     pub fn pushes_to(&self, tree: TreeKind) -> bool {
         self.role == Role::Admin || self.push_patterns(tree).next().is_some()
     }
 
+    /// Validates the push patterns. Fails if a role other than operator has any, if there are too
+    /// many, or if one is malformed.
     pub(super) fn check_push(&self) -> Result<(), AccessError> {
         if !self.push.is_empty() && self.role != Role::Operator {
             return Err(AccessError::Idle(self.role, "pushes"));
@@ -62,10 +72,13 @@ impl Grant {
             return Err(AccessError::Many(self.push.len(), "pushes"));
         }
 
-        let wrong = self.push.iter().find(|text| PushPattern::parse(text).is_none());
-        wrong.map_or(Ok(()), |text| Err(AccessError::Push(shown(text))))
+        match self.push.iter().find(|text| PushPattern::parse(text).is_none()) {
+            Some(invalid) => Err(AccessError::Push(shown(invalid))),
+            None => Ok(()),
+        }
     }
 
+    /// Returns the grant's valid push patterns for `tree`.
     fn push_patterns(&self, tree: TreeKind) -> impl Iterator<Item = PushPattern<'_>> {
         self.push
             .iter()

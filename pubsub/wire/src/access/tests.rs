@@ -1,4 +1,4 @@
-//! Tokens, grants and roles.
+//! Tests of API tokens, grants and roles.
 
 use super::*;
 
@@ -6,6 +6,7 @@ fn call(function: &str) -> Invocation {
     Invocation { function: function.into(), ..Invocation::default() }
 }
 
+/// Returns an operator's grant with these function and target globs.
 fn operator(functions: &[&str], targets: &[&str]) -> Grant {
     let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
     Grant { functions: texts(functions), targets: texts(targets), ..Grant::of(Role::Operator) }
@@ -41,7 +42,7 @@ fn a_token_is_read_as_it_was_written_and_nothing_else_is_one() {
 fn an_invalid_grant_is_refused() {
     let long = "x".repeat(FUNCTION_NAME_BYTES_MAX + 1);
     let many = vec!["*"; PATTERNS_MAX + 1];
-    for (grant, words) in [
+    for (grant, expected_message) in [
         (operator(&[], &["*"]), "pattern of functions"),
         (operator(&["*"], &[]), "pattern of targets"),
         (operator(&[""], &["*"]), "1 to 128"),
@@ -57,12 +58,12 @@ fn an_invalid_grant_is_refused() {
             "role viewer has no patterns of functions",
         ),
     ] {
-        let error = grant.check().expect_err(words).to_string();
-        assert!(error.contains(words), "{error}");
+        let error = grant.check().expect_err(expected_message).to_string();
+        assert!(error.contains(expected_message), "{error}");
     }
 
-    let some = Grant { role: Role::Viewer, ..operator(&[], &["web-*"]) };
-    for grant in [Grant::admin(), Grant::viewer(), operator(&["*"], &["web-*"]), some] {
+    let limited_viewer = Grant { role: Role::Viewer, ..operator(&[], &["web-*"]) };
+    for grant in [Grant::admin(), Grant::viewer(), operator(&["*"], &["web-*"]), limited_viewer] {
         assert_eq!(grant.check(), Ok(()));
     }
 }
@@ -73,14 +74,15 @@ fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is
     let web = id("web-1");
     let db = id("db-1");
     let grant = operator(&["test.*", "state.apply"], &["web-*"]);
-    let asks = |function: &str, minions: &[Option<&MinionId>]| {
+    let authorize = |function: &str, minions: &[Option<&MinionId>]| {
         grant
             .may_run("ci", &call(function), minions.iter().copied())
             .map_err(|denied| denied.to_string())
     };
-    assert_eq!(asks("test.ping", &[Some(&web)]), Ok(()));
+    assert_eq!(authorize("test.ping", &[Some(&web)]), Ok(()));
 
-    for (function, minions, words) in [
+    // Each of these jobs is denied, with a message that gives the reason.
+    for (function, minions, expected_message) in [
         (
             "cmd.run",
             vec![Some(&web)],
@@ -91,18 +93,20 @@ fn an_operator_reaches_what_fits_both_of_its_patterns_and_an_empty_target_set_is
         ("test.ping", vec![None], "a minion without a name"),
         ("test.ping", vec![], "empty target set"),
     ] {
-        let denied = asks(function, &minions).expect_err(words);
-        assert!(denied.contains(words), "{denied}");
+        let denied = authorize(function, &minions).expect_err(expected_message);
+        assert!(denied.contains(expected_message), "{denied}");
     }
 
-    let none = Grant { targets: Vec::new(), ..grant.clone() };
+    // An operator without target patterns may run nothing.
+    let without_targets = Grant { targets: Vec::new(), ..grant.clone() };
     for minions in [vec![], vec![Some(&web)]] {
         assert!(
-            none.may_run("ci", &call("test.ping"), minions.into_iter()).is_err(),
+            without_targets.may_run("ci", &call("test.ping"), minions.into_iter()).is_err(),
             "no targets are not all targets"
         );
     }
 
+    // A viewer may never run a job. An admin may, even on an empty target set.
     assert!(Grant::viewer().may_run("eve", &call("test.ping"), [Some(&web)].into_iter()).is_err());
     assert_eq!(Grant::admin().may_run("root", &call("cmd.run"), [].into_iter()), Ok(()));
 }
@@ -112,16 +116,16 @@ fn targets_bound_what_is_read() {
     let web = MinionId::new("web-1").expect("an id");
     let db = MinionId::new("db-1").expect("an id");
     let viewer = |targets: &[&str]| Grant { role: Role::Viewer, ..operator(&[], targets) };
-    let none = Grant { targets: Vec::new(), ..operator(&["*"], &["*"]) };
-    for (grant, sees) in [
+    let without_targets = Grant { targets: Vec::new(), ..operator(&["*"], &["*"]) };
+    for (grant, can_read) in [
         (Grant::admin(), [true, true]),
         (viewer(&[]), [true, true]),
         (viewer(&["web-*"]), [true, false]),
         (operator(&["*"], &["web-*"]), [true, false]),
-        (none, [false, false]),
+        (without_targets, [false, false]),
     ] {
-        let sight = grant.sight();
-        assert_eq!([sight.has(&web), sight.has(&db)], sees, "{grant:?}");
+        let scope = grant.sight();
+        assert_eq!([scope.has(&web), scope.has(&db)], can_read, "{grant:?}");
     }
 }
 

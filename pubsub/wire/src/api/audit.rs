@@ -1,4 +1,4 @@
-//! One page of the audit log.
+//! The API response for reading the audit log.
 
 use crate::audit::{AuditEntry, AuditHead};
 use schemars::JsonSchema;
@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 /// A page of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditPage {
-    /// The entries that fit the filters: newest first, or oldest first if `after` was asked for.
+    /// The entries that match the filters. They are ordered newest first, or oldest first if the
+    /// request had `after`.
     pub entries: Vec<AuditEntry>,
-    /// Hand back as `before` (or as `after`, if that was asked for) for the next page; absent at
-    /// the end. A page may be empty and have a next one.
+    /// The value to pass as `before` (or as `after`, if the request had `after`) to get the next
+    /// page. Absent on the last page. An empty page may still have a next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
-    /// Where the whole log begins and ends, with the hash of its newest entry.
+    /// The range of entries in the whole audit log, and the hash of its newest entry.
     pub head: AuditHead,
 }

@@ -1,4 +1,5 @@
-//! A plan or a state run over all of its minions: one entry for each distinct change.
+//! The results of a plan or a state run across all of its minions, grouped so that each distinct
+//! change appears once.
 
 use super::Missing;
 use crate::fetch::Revisions;
@@ -8,91 +9,93 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What the states of one job changed, or would.
+/// The changes that the states of one job made or would make, grouped across all minions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Changes {
-    /// The job.
+    /// The job id.
     pub jid: JobId,
-    /// If it is a plan: what applies exactly the answers that are shown here.
+    /// The plan id that applies exactly the results shown here. Null unless the job is a plan.
     pub plan: Option<PlanId>,
-    /// The revisions that it names.
+    /// The revisions of files and pillar that the job uses.
     pub revisions: Revisions,
-    /// In the order in which states run.
+    /// The distinct changes, in the order in which the states run.
     pub changes: Vec<Change>,
-    /// Minions on which every state is as wanted.
+    /// The minions on which no state needs a change.
     pub unchanged: Vec<MinionId>,
-    /// Why no state ran, with the minions of which that is true.
+    /// The errors that prevented any state from running, each with the affected minions.
     pub errors: BTreeMap<String, Vec<MinionId>>,
-    /// Commands that the tree ran although the job only looked, with their minions.
+    /// The commands that the state tree executed even though the job was a dry run, each with the
+    /// minions that ran it.
     pub commands: BTreeMap<String, Vec<MinionId>>,
-    /// Minions that have not answered.
+    /// The minions that have not returned.
     pub missing: Vec<Missing>,
 }
 
-/// What has drifted on one minion, by its newest plan.
+/// The configuration drift on one minion, according to its newest plan. A state has drifted if the
+/// host has changed since the state was last applied.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Drift {
-    /// The minion.
+    /// The id of the minion.
     pub minion: MinionId,
-    /// The job of that plan.
+    /// The id of the job that made the plan.
     pub jid: JobId,
-    /// When the minion answered it.
+    /// The cluster time at which the minion returned its result for the plan.
     pub checked: LogicalTime,
-    /// The states that had drifted, and that no later run has mended.
+    /// The states that had drifted and that no later run has fixed.
     pub states: Vec<StateSummary>,
 }
 
-/// One result, and the minions that have it.
+/// One distinct state result, and the minions that reported it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Change {
-    /// The result.
+    /// The result of the state.
     #[serde(flatten)]
     pub state: StateSummary,
-    /// Sorted.
+    /// The ids of the minions with this result, sorted.
     pub minions: Vec<MinionId>,
 }
 
-/// The result of one state, without what differs from run to run.
+/// The result of one state, without the details that vary between runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StateSummary {
-    /// The ID of its declaration.
+    /// The ID of the state's declaration.
     pub id: String,
-    /// `module.function`.
+    /// The state function, as `module.function`.
     pub function: String,
-    /// What it manages.
+    /// The state's `name` argument, which identifies the managed resource.
     pub name: String,
-    /// `FILE:LINE` of its declaration.
+    /// The location of the state's declaration, as `FILE:LINE`.
     pub source: String,
-    /// What came of it.
+    /// The outcome of the state.
     pub status: StateStatus,
-    /// In a plan: why.
+    /// The reason why the state would make a change. Set only in a plan.
     pub cause: Option<Cause>,
-    /// For people.
+    /// The state's human-readable comment.
     pub comment: String,
     /// Salt's mapping of changes.
     pub changes: Value,
 }
 
-/// What came of a state.
+/// The outcome of one state in a state run or a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StateStatus {
-    /// It is as wanted.
+    /// The host already matches the state.
     Unchanged,
-    /// It changed something.
+    /// The state made a change.
     Changed,
-    /// It would.
+    /// The state would make a change.
     WouldChange,
-    /// Its condition or its trigger depends on what earlier states do.
+    /// The state might run, depending on how earlier states affect its condition or trigger.
     MayRun,
-    /// Its plan does not cover it.
+    /// The state was not applied, because the plan does not cover it.
     Refused,
-    /// It failed, or would.
+    /// The state failed, or would fail.
     Failed,
 }
 
 impl StateStatus {
-    /// The words for it.
+    /// Returns a short description of the status for operators.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Unchanged => "as wanted",
@@ -104,46 +107,61 @@ impl StateStatus {
         }
     }
 
-    /// Whether the state did not do what the tree asks for.
+    /// Returns whether the state failed or was refused.
     pub fn is_failure(self) -> bool {
         matches!(self, Self::Refused | Self::Failed)
     }
 }
 
 impl StateSummary {
-    /// Its cause, or else its status.
+    /// Returns a short label for the result: the cause of the change if there is one (as in a
+    /// plan), and otherwise the status.
     pub fn label(&self) -> &'static str {
         self.cause.map_or(self.status.as_str(), Cause::as_str)
     }
 
-    /// Whether the host has changed by itself.
+    /// Returns whether the state would make a change because the host was modified since the state
+    /// was last applied.
     pub fn is_drift(&self) -> bool {
         self.cause.is_some_and(Cause::is_drift)
     }
 
-    /// Its comment, unless its changes say it all, and its changes: at most so many lines. Those of
-    /// a diff keep their signs.
+    /// Returns at most `lines_max` lines that describe the result: first the comment, then the
+    /// changes.
+    ///
+    /// The comment is omitted if the state did not fail and its changes contain a diff or a new
+    /// file. Diff lines keep their `+` and `-` signs.
     pub fn details(&self, lines_max: usize) -> Vec<String> {
-        let is_plain = !self.status.is_failure()
+        let omit_comment = !self.status.is_failure()
             && ["diff", "newfile"].iter().any(|key| self.changes.get(key).is_some());
-        let comment = self.comment.lines().filter(|_| !is_plain).map(str::to_owned);
-        comment.chain(flatten(String::new(), &self.changes)).take(lines_max).collect()
+        let comment = if omit_comment { "" } else { self.comment.as_str() };
+
+        let comment_lines = comment.lines().map(str::to_owned);
+        comment_lines.chain(flatten(String::new(), &self.changes)).take(lines_max).collect()
     }
 }
 
 impl Changes {
-    /// The revisions, for people: `files/base 1a2b3c4d5e6f`.
+    /// Formats the job's revisions as a comma-separated list with entries like
+    /// `files/base 1a2b3c4d5e6f`.
     pub fn revisions_in_words(&self) -> String {
-        let trees =
-            [("files", &self.revisions.files), ("pillar", &self.revisions.pillar)].into_iter();
-        let all = trees.flat_map(|(tree, all)| {
-            all.iter().map(move |(name, id)| format!("{tree}/{name} {:.12}", id.to_string()))
-        });
-        all.collect::<Vec<_>>().join(", ")
+        let mut entries = Vec::new();
+        for (tree, revisions) in
+            [("files", &self.revisions.files), ("pillar", &self.revisions.pillar)]
+        {
+            for (name, id) in revisions {
+                entries.push(format!("{tree}/{name} {:.12}", id.to_string()));
+            }
+        }
+        entries.join(", ")
     }
 }
 
-/// A line for each value, behind the keys that lead to it.
+/// Turns a nested mapping of changes into lines of the form `key: key: value`. `path` is the prefix
+/// built from the keys so far.
+///
+/// A multi-line string gets its keys on a line of their own, followed by its lines. A top-level
+/// `diff` is shown without its key and its empty header. Empty strings are skipped.
 fn flatten(path: String, value: &Value) -> Box<dyn Iterator<Item = String> + '_> {
     match value {
         Value::Object(map) => Box::new(

@@ -1,17 +1,16 @@
-//! What a drill asks of one master: to grant a lease, to inject a fault, to revert it.
+//! The requests with which a drill (a fault-injection exercise) controls one master.
 //!
-//! ```text
-//!   begin ─▶ renew ─▶ renew ─▶ …                    a lease; if the drill lets it expire, its faults are reverted
-//!              inject (fault, for so long) ─▶ revert    and a fault ends by itself at the time that came with it
-//!   end                                              reverts everything and gives the lease back
-//! ```
+//! The process that runs a drill is its coordinator. It takes a lease on a master with `Begin`, and
+//! must keep extending it with `Renew`. If the lease expires, the master reverts the drill's
+//! faults. `Inject` starts a fault, which lasts until `Revert` or until its duration is over. `End`
+//! reverts everything and releases the lease.
 //!
-//! A change to the whole cluster (a key rejected, a master drained) is not local to one master.
-//! Before making it, the drill tells every master how to undo it ([`UndoList`]); masters that lose
-//! their coordinator undo it themselves.
+//! Some actions affect the whole cluster, such as rejecting a key or draining a master. Before such
+//! an action, the coordinator sends every master the steps that undo it ([`UndoList`]). If the
+//! masters lose the coordinator, they perform those steps themselves.
 //!
-//! Each request is for the master that is asked, and for no other: `POST /v1/drill`. Reports are
-//! another matter: [`super::drills`].
+//! A request to `POST /v1/drill` affects only the master that receives it. The reports of finished
+//! drills are in [`super::drills`].
 
 use crate::crypto::Fingerprint;
 use crate::id::{LogIndex, MinionId};
@@ -20,108 +19,112 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Longest lease, in milliseconds: a coordinator that vanished is missed within it.
+/// The maximum duration of a drill's lease on a master, in milliseconds. A master notices within
+/// this time that the drill's coordinator is gone.
 pub const LEASE_MS_MAX: u64 = 60_000;
 
-/// Shortest lease, in milliseconds: a coordinator on a busy machine renews in time.
+/// The minimum duration of a drill's lease on a master, in milliseconds. It lets a coordinator on a
+/// busy machine renew the lease in time.
 pub const LEASE_MS_MIN: u64 = 1_000;
 
-/// Longest time that one fault may last, in milliseconds: a drill is an hour's matter, its faults
-/// are a quarter's.
+/// The maximum duration of one injected fault, in milliseconds. A drill takes up to about an hour,
+/// so a quarter of an hour is enough for one fault.
 pub const FAULT_MS_MAX: u64 = 15 * 60_000;
 
-/// Longest time for which a master is down or frozen, in milliseconds: no request can bring it back
-/// earlier.
+/// The maximum time for which a drill may crash or freeze a master, in milliseconds. It is short
+/// because no request can bring the master back earlier.
 pub const DOWN_MS_MAX: u64 = 5 * 60_000;
 
-/// Longest delay of a message, in milliseconds.
+/// The maximum delay that a drill may add to a message, in milliseconds.
 pub const DELAY_MS_MAX: u64 = 10_000;
 
-/// Longest name of a drill, in bytes.
+/// The maximum length of a drill's name, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
 
-/// Undo steps that one drill may have at one time: one an action, and a scenario has fewer actions.
+/// The maximum number of pending undo steps of one drill. Each action needs at most one, and a
+/// scenario has fewer actions than this.
 pub const UNDOS_MAX: usize = 64;
 
-/// Which messages a cut holds back, as the struck master sees it.
+/// The direction of the messages that a simulated network cut blocks, as seen from the affected
+/// master.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Direction {
-    /// Both.
+    /// Blocks outgoing and incoming messages.
     #[default]
     Both,
-    /// What it says; it still hears.
+    /// Blocks outgoing messages only.
     Out,
-    /// What it hears; it still speaks.
+    /// Blocks incoming messages only.
     In,
 }
 
-/// How little room the disk is to seem to have.
+/// A simulated level of free disk space, relative to the space that a master keeps in reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskLevel {
-    /// The reserve is touched: returns and mine values are refused.
+    /// Free space is below the reserve. Job returns and mine values are rejected.
     #[serde(alias = "short")]
     Low,
-    /// Half of the reserve is gone: jobs are refused as well.
+    /// Half of the reserve is used up. New jobs are rejected as well.
     #[serde(alias = "scarce")]
     Critical,
-    /// A quarter is left: all but the end of trust in a key.
+    /// A quarter of the reserve is left. All writes are rejected, except those that revoke a key.
     Full,
-    /// An eighth is left: nothing is taken.
+    /// An eighth of the reserve is left. All writes are rejected.
     #[serde(alias = "spent")]
     Exhausted,
 }
 
-/// What is done to a master.
+/// A fault that a drill injects into a master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Fault {
-    /// Its process ends at once, in the middle of whatever it does, and comes back after `down_ms`.
+    /// The master's process stops abruptly, and starts again after `down_ms`.
     Crash {
-        /// How long nothing runs, in milliseconds.
+        /// The downtime, in milliseconds.
         down_ms: u64,
     },
-    /// Its process stands still, and goes on after `duration_ms`.
+    /// The master's process is suspended, and resumes after `duration_ms`.
     Freeze {
-        /// How long, in milliseconds.
+        /// The duration of the freeze, in milliseconds.
         #[serde(alias = "lasts_ms")]
         duration_ms: u64,
     },
-    /// It ends in order, as before an upgrade, and starts again.
+    /// The master shuts down gracefully, as for an upgrade, and starts again.
     Restart {},
-    /// Messages between it and others are held back, as by a network that loses them.
+    /// Messages between the master and the given peers are blocked, as in a network partition.
     Cut {
-        /// The masters, by name.
+        /// The names of the masters to cut off.
         peers: BTreeSet<String>,
-        /// Which messages.
+        /// The direction of the messages to block.
         #[serde(default)]
         direction: Direction,
-        /// Whether its minions are cut off from it as well.
+        /// Whether the master is also cut off from its minions.
         #[serde(default)]
         minions: bool,
     },
-    /// What it says to others arrives later.
+    /// The master's messages to the given peers are delayed.
     Slow {
-        /// The masters, by name.
+        /// The names of the masters that receive the delayed messages.
         peers: BTreeSet<String>,
-        /// By how much, in milliseconds.
+        /// The added delay, in milliseconds.
         delay_ms: u64,
     },
-    /// Its disk seems to run out of room.
+    /// The master behaves as if its disk were running out of space.
     Disk {
-        /// How far.
+        /// The simulated level of free space.
         level: DiskLevel,
     },
-    /// Its wall clock is wrong.
+    /// The master's wall clock is shifted.
     Clock {
-        /// By how much, in milliseconds; negative for behind.
+        /// The offset, in milliseconds. A negative offset sets the clock back.
         offset_ms: i64,
     },
 }
 
 impl Fault {
-    /// A word for it.
+    /// Returns the lower-case name of this kind of fault, such as `crash`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Crash { .. } => "crash",
@@ -134,31 +137,32 @@ impl Fault {
         }
     }
 
-    /// Whether the master answers no requests while the fault lasts, so that it can only expire.
+    /// Returns whether this fault stops the master from responding to requests. Such a fault cannot
+    /// be reverted early, and ends only when its time is over.
     pub fn silences(&self) -> bool {
         matches!(self, Self::Crash { .. } | Self::Freeze { .. } | Self::Restart {})
     }
 }
 
-/// What brings something back that was done to the whole cluster.
+/// A step that undoes a cluster-wide action of a drill.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Undo {
-    /// A master takes minions again.
+    /// Lets a drained master accept minions again.
     Undrain {
-        /// Its name.
+        /// The name of the master.
         master: String,
     },
-    /// A key is accepted again.
+    /// Accepts a minion's key again.
     Accept {
-        /// Whose.
+        /// The id of the minion.
         minion: MinionId,
-        /// Which.
+        /// The fingerprint of the key.
         fingerprint: Fingerprint,
     },
 }
 
-/// As an operator would do it.
+/// Formats the step as the command that an operator would run to perform it.
 impl fmt::Display for Undo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -170,137 +174,145 @@ impl fmt::Display for Undo {
     }
 }
 
-/// What a drill has to undo for the whole cluster, as its coordinator knows it.
+/// The steps that would undo a drill's cluster-wide actions, as sent by the drill's coordinator.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UndoList {
-    /// Rises with every change: words of a coordinator overtake each other.
+    /// A number that increases with every change of the list. It is needed because the
+    /// coordinator's requests may arrive out of order.
     pub version: u64,
-    /// What is to be undone, in order.
+    /// The steps to perform, in order.
     pub undos: Vec<Undo>,
 }
 
 impl UndoList {
-    /// Whether there never was any.
+    /// Returns whether this is the initial list, meaning that the drill has never had an undo step.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// What a drill asks. Every request names the drill by the id that its coordinator drew.
+/// A request from the coordinator of a drill (a fault-injection exercise) to one master. Every
+/// request identifies the drill by a random id that the coordinator chose.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
 pub enum DrillRequest {
-    /// Take part in this drill, and in no other.
+    /// Starts the drill on this master. The master takes part in no other drill while the lease
+    /// lasts.
     Begin {
-        /// Its id.
+        /// The id of the drill.
         drill: String,
-        /// What it is, for people.
+        /// A human-readable description of the drill.
         title: String,
-        /// How long without a word until the master gives up on its coordinator, in milliseconds.
+        /// The duration of the lease, in milliseconds. If it is not renewed within this time, the
+        /// master assumes that the coordinator is gone.
         lease_ms: u64,
     },
-    /// The coordinator is still there. Takes the lease up again if the master lost it by a restart.
+    /// Renews the drill's lease. If the master lost the lease in a restart, this takes the lease
+    /// again.
     Renew {
-        /// Its id.
+        /// The id of the drill.
         drill: String,
-        /// What it is, for people.
+        /// A human-readable description of the drill.
         title: String,
-        /// As in [`DrillRequest::Begin`].
+        /// The new duration of the lease, in milliseconds.
         lease_ms: u64,
-        /// What the master undoes should it lose its coordinator.
+        /// The steps that the master performs if it loses the coordinator.
         #[serde(default, skip_serializing_if = "UndoList::is_none")]
         undo_list: UndoList,
     },
-    /// Suffer a fault.
+    /// Injects a fault into this master.
     Inject {
-        /// Its id.
+        /// The id of the drill.
         drill: String,
-        /// What.
+        /// The fault to inject.
         fault: Fault,
-        /// How long at most, in milliseconds; it ends by itself then.
+        /// The maximum duration of the fault, in milliseconds. After that, the fault ends
+        /// automatically.
         duration_ms: u64,
     },
-    /// Suffer nothing any more.
+    /// Reverts all active faults on this master.
     Revert {
-        /// Its id.
+        /// The id of the drill.
         drill: String,
     },
-    /// The drill is over.
+    /// Ends the drill, which reverts its faults and releases the lease.
     End {
-        /// Its id.
+        /// The id of the drill.
         drill: String,
     },
-    /// Commit a harmless entry: the setting `drill_canary`.
+    /// Tests whether writes work, by committing a harmless change to the setting `drill_canary`.
     Canary {
-        /// Its id.
+        /// The id of the drill.
         drill: String,
-        /// To what.
+        /// The new value of `drill_canary`.
         value: u64,
     },
 }
 
-/// A drill that a master takes part in.
+/// The drill that a master is taking part in, and the remaining time of its lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LeaseView {
-    /// Its id.
+    /// The id of the drill.
     pub drill: String,
-    /// What it is.
+    /// A human-readable description of the drill.
     pub title: String,
-    /// When the master gives its coordinator up, in milliseconds from now.
+    /// The time until the lease expires and the master assumes that the coordinator is gone, in
+    /// milliseconds.
     pub remaining_ms: u64,
 }
 
-/// A fault that lasts.
+/// An injected fault that is still active.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FaultView {
-    /// What.
+    /// The injected fault.
     pub fault: Fault,
-    /// When it ends by itself, in milliseconds from now.
+    /// The time until the fault ends automatically, in milliseconds.
     pub remaining_ms: u64,
 }
 
-/// What a master says of drills, and of itself.
+/// A master's drill status, together with the health data that a drill checks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrillView {
-    /// Whether the cluster allows drills at all.
+    /// Whether the cluster's settings allow drills.
     pub allowed: bool,
-    /// When this process began to be a master, in microseconds since the epoch by its own clock:
-    /// another figure, another life.
+    /// The time at which this master process started, in microseconds since the Unix epoch by its
+    /// own clock. A different value means that the master has restarted.
     #[serde(default)]
     pub started_us: u64,
-    /// The drill that it takes part in.
+    /// The drill that this master is taking part in, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseView>,
-    /// What it suffers.
+    /// The faults that are active on this master.
     #[serde(default)]
     pub faults: Vec<FaultView>,
-    /// What it would undo for the whole cluster if its coordinator vanished, or is about to undo
-    /// because that happened.
+    /// The cluster-wide undo steps that this master would perform if the coordinator disappeared,
+    /// or is about to perform because the coordinator has disappeared.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_undos: Vec<Undo>,
-    /// Minions that work through it although it knows that their keys are not accepted (any more):
-    /// none, for longer than a moment.
+    /// The minions that are using this master although it knows that their keys are not accepted.
+    /// This list should never be non-empty for more than a moment.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unaccepted_minions: Vec<MinionId>,
-    /// How often it reverted faults by itself since it started: its coordinator had vanished, or
-    /// their time was over.
+    /// The number of times since its start that this master reverted faults automatically, because
+    /// the coordinator disappeared or the faults expired.
     #[serde(default)]
     pub auto_reverts: u64,
-    /// The hash of its state at some of its newest entries: entry and hash, oldest first.
+    /// Pairs of a recent Raft log index and the hash of this master's replicated state at that
+    /// index, oldest first.
     #[serde(default)]
     pub checks: Vec<(u64, u64)>,
-    /// The canary's newest value.
+    /// The current value of the setting `drill_canary`.
     #[serde(default)]
     pub canary: u64,
-    /// The canary write's own entry, if this answers one.
+    /// The Raft log index of the canary write. Present only in the response to a `canary` request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub committed: Option<LogIndex>,
-    /// Room on its disk, in hundredths of the reserve.
+    /// The free space on this master's disk, as a percentage of the space that it keeps in reserve.
     #[serde(default)]
     pub free_space_percent: u64,
-    /// A digest of all replicated settings but the canary, and of the master list's version: two
-    /// reports with the same are of the same configuration.
+    /// A digest of the master list's version and of all replicated settings except `drill_canary`.
+    /// Two reports with the same digest were made with the same configuration.
     #[serde(default)]
     pub digest: String,
 }

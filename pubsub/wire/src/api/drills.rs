@@ -1,9 +1,11 @@
-//! Reports of drills, as masters keep them.
+//! The reports of finished drills (fault-injection exercises), as stored on the masters.
+//!
+//! The drill's coordinator uploads its report, a JSON object, to every master.
 //!
 //! ```text
-//!   POST /v1/drills/{name}   the report, a JSON object  → Answer<ReportSummary>   the coordinator sends it to every master
-//!   GET  /v1/drills                                     → Answer<Vec<ReportSummary>>
-//!   GET  /v1/drills/{name}                              → Answer<Value>
+//!   POST /v1/drills/{name}   the report  → Answer<ReportSummary>
+//!   GET  /v1/drills                      → Answer<Vec<ReportSummary>>
+//!   GET  /v1/drills/{name}               → Answer<Value>
 //! ```
 
 use schemars::JsonSchema;
@@ -11,19 +13,21 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Longest report, in bytes: the longest body that a master reads.
+/// The maximum size of a drill report, in bytes. It equals the largest request body that a master
+/// accepts.
 pub const REPORT_BYTES_MAX: u64 = crate::limits::API_BODY_BYTES_MAX as u64;
 
-/// Longest name of a report, in bytes.
+/// The maximum length of a drill report's name, in bytes.
 const NAME_BYTES_MAX: usize = 96;
 
-/// The name of a report, `[a-z0-9][a-z0-9._-]*`, best `YYYYMMDD-hhmmss-scenario`: they are sorted
-/// by it, and the oldest go first.
+/// The name of a drill report, matching `[a-z0-9][a-z0-9._-]*`. The recommended form is
+/// `YYYYMMDD-hhmmss-scenario`, because reports are sorted by name to decide which are oldest and
+/// are deleted first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 pub struct ReportName(String);
 
-/// Why a text names no report.
+/// The error for a string that is not a valid [`ReportName`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} names no report: use 1 to {NAME_BYTES_MAX} characters of a-z, 0-9, '.', '_' and '-', \
@@ -32,7 +36,7 @@ pub struct ReportName(String);
 pub struct ReportNameError(String);
 
 impl ReportName {
-    /// The name as text.
+    /// Returns the report's name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -42,10 +46,10 @@ impl FromStr for ReportName {
     type Err = ReportNameError;
 
     fn from_str(text: &str) -> Result<Self, ReportNameError> {
-        let plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9');
-        let inside = |byte: u8| plain(byte) || matches!(byte, b'.' | b'_' | b'-');
-        let begins = text.bytes().next().is_some_and(plain);
-        if !begins || text.len() > NAME_BYTES_MAX || !text.bytes().all(inside) {
+        let is_alphanumeric = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9');
+        let is_allowed = |byte: u8| is_alphanumeric(byte) || matches!(byte, b'.' | b'_' | b'-');
+        let starts_validly = text.bytes().next().is_some_and(is_alphanumeric);
+        if !starts_validly || text.len() > NAME_BYTES_MAX || !text.bytes().all(is_allowed) {
             return Err(ReportNameError(text.chars().take(NAME_BYTES_MAX).collect()));
         }
         Ok(Self(text.to_owned()))
@@ -72,18 +76,19 @@ impl fmt::Display for ReportName {
     }
 }
 
-/// A report in short: what of it is text, as it says itself.
+/// A summary of a drill report. The optional fields are copied from the report if they are strings
+/// there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportSummary {
-    /// Its name.
+    /// The name of the report.
     pub name: ReportName,
-    /// What was rehearsed.
+    /// The scenario that the drill ran.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scenario: Option<String>,
-    /// What it came to: pass, objective missed, aborted, unknown.
+    /// The result of the drill: pass, objective missed, aborted or unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verdict: Option<String>,
-    /// When it began.
+    /// The time at which the drill started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<String>,
 }

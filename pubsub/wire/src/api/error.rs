@@ -1,37 +1,40 @@
-//! Failures: one shape for all of them, with a code, a sentence and a remedy.
+//! API errors. They all have the same shape: a code, a message and a suggested fix.
 
 use crate::id::IdError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What kind of failure it was; decides HTTP status and exit code.
+/// The category of an API error. It determines the HTTP status and the exit code of `saltern`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ApiErrorCode {
-    /// The request is wrong and stays wrong. Exit 64.
+    /// The request is invalid, so retrying will not help. `saltern` exits with 64.
     Invalid,
-    /// There is no such thing. Exit 1.
+    /// The requested object does not exist. `saltern` exits with 1.
     NotFound,
-    /// The target matches nothing. Exit 2.
+    /// The target matches no minion. `saltern` exits with 2.
     NoMatch,
-    /// No quorum; nothing was written. Exit 75.
+    /// The master has no quorum, and nothing was written. `saltern` exits with 75.
     NoQuorum,
-    /// The outcome is unknown; ask again under the same request id. Exit 75.
+    /// The write may or may not have been committed. Retry with the same request id. `saltern`
+    /// exits with 75.
     Unknown,
-    /// Too much at once, or a limit of the truth. Exit 75.
+    /// The master is overloaded, or a cluster limit has been reached. `saltern` exits with 75.
     Busy,
-    /// The client is not authenticated: its token is missing or invalid. Exit 77.
+    /// The client is not authenticated, because its token is missing or invalid. `saltern` exits
+    /// with 77.
     Denied,
-    /// It is known who asks, and it may not. Exit 77.
+    /// The client is authenticated, but lacks the required permission. `saltern` exits with 77.
     Forbidden,
-    /// Refused because of what the truth holds now (already decided, already used). Exit 1.
+    /// The request conflicts with the current state of the cluster, for example because something
+    /// was already decided or used. `saltern` exits with 1.
     Conflict,
-    /// A fault of the master itself. Exit 70.
+    /// The master had an internal error. `saltern` exits with 70.
     Internal,
 }
 
 impl ApiErrorCode {
-    /// The HTTP status that goes with it.
+    /// Returns the HTTP status code for this category of error.
     pub fn status(self) -> u16 {
         match self {
             Self::Invalid => 400,
@@ -45,7 +48,7 @@ impl ApiErrorCode {
         }
     }
 
-    /// What helps against any failure of this kind.
+    /// Returns general advice for the operator on how to fix an error of this category.
     pub fn remedy(self) -> &'static str {
         match self {
             Self::Invalid => "correct the request: /v1/openapi.json says what is taken",
@@ -71,7 +74,8 @@ impl ApiErrorCode {
         }
     }
 
-    /// The exit code of `saltern` for it (sysexits.h where it has one).
+    /// Returns the exit code of the `saltern` command for this category of error. It follows
+    /// sysexits.h where that has a suitable code.
     pub fn exit_code(self) -> u8 {
         match self {
             Self::NotFound | Self::Conflict => 1,
@@ -84,30 +88,30 @@ impl ApiErrorCode {
     }
 }
 
-/// The body of every unsuccessful response, under the key `error`.
+/// An API error. Every unsuccessful response contains one under the key `error`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[error("{message}")]
 pub struct ApiError {
-    /// What kind it was.
+    /// The category of the error.
     pub code: ApiErrorCode,
-    /// A sentence that names the value and what would help.
+    /// A description of the error that names the offending value and what would help.
     pub message: String,
-    /// What helps against failures of this kind. Absent from masters of an older version.
+    /// General advice for errors of this category. Older masters omit it.
     #[serde(default)]
     pub remedy: String,
 }
 
 impl ApiError {
-    /// A failure with a message.
+    /// Creates an error with the given code and message, and the standard advice for that code.
     pub fn new(code: ApiErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), remedy: code.remedy().into() }
     }
 }
 
-/// `{"error": …}`.
+/// The body of an unsuccessful response: `{"error": …}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApiErrorBody {
-    /// The failure.
+    /// The error that occurred.
     pub error: ApiError,
 }
 

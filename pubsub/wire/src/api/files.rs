@@ -1,95 +1,97 @@
-//! Files and pillar trees as operators push and read them.
+//! The API types for pushing and reading the state tree and the pillar tree.
 
 use crate::environment::{FileRevision, SourceKind};
 use crate::files::{Environment, ObjectId, TreeKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An environment with its current revision.
+/// A Salt environment with its current revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EnvironmentView {
-    /// Files or pillar.
+    /// The tree that the environment belongs to: files or pillar.
     pub tree: TreeKind,
-    /// Its name.
+    /// The name of the environment.
     pub name: Environment,
-    /// The revision that new jobs get.
+    /// The revision that new jobs use.
     pub current: FileRevision,
-    /// The masters that answer and have that revision on disk.
+    /// The names of the reachable masters that have the current revision on disk.
     pub masters: Vec<String>,
 }
 
-/// A file or directory of a revision.
+/// A file or directory in a revision of an environment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FileView {
-    /// Its path, as behind `salt://`.
+    /// The path, as it would follow `salt://`.
     pub path: String,
-    /// Its size in bytes; null for a directory.
+    /// The size in bytes. Null for a directory.
     pub size: Option<u64>,
-    /// Its permission bits, in octal.
+    /// The permission bits, in octal.
     pub mode: String,
-    /// Git's id of its content.
+    /// The git object id of the content.
     pub id: ObjectId,
 }
 
 /// A file that differs between two revisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FileChange {
-    /// Its path.
+    /// The path of the file.
     pub path: String,
-    /// What it was; null if it was added.
+    /// The file in the old revision. Null if the file was added.
     pub old: Option<FileView>,
-    /// What it is; null if it was removed.
+    /// The file in the new revision. Null if the file was removed.
     pub new: Option<FileView>,
-    /// A unified diff; null if it is no text, or if it or the whole change is too large.
+    /// A unified diff. Null if the file is not text, or if the file or the change as a whole is too
+    /// large.
     pub diff: Option<String>,
 }
 
-/// Asks what a master needs for the push of a directory.
+/// The first step of pushing a directory: the client lists the directory's git objects, to learn
+/// which of them the master needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PushOffer {
-    /// Files or pillar.
+    /// The tree to push to: files or pillar.
     pub tree: TreeKind,
-    /// Where it will go.
+    /// The environment to push to.
     pub environment: Environment,
-    /// Objects of the directory.
+    /// The git object ids of the directory's contents.
     pub ids: Vec<ObjectId>,
 }
 
-/// The answer to a [`PushOffer`].
+/// A master's response to a [`PushOffer`], listing the objects that the client must upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PushNeeds {
-    /// The offered objects that this master lacks.
+    /// The ids of the offered objects that this master does not have.
     pub missing: Vec<ObjectId>,
-    /// The layer of the directory that was pushed last. The push names it, and is refused if
-    /// another one came in between.
+    /// The commit id of the previously pushed directory, if any. The client must include it in the
+    /// push, which is rejected if another push has happened in the meantime.
     pub replaces: Option<ObjectId>,
 }
 
-/// Takes sources out of an environment.
+/// A request to remove file sources from an environment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveSources {
-    /// Files or pillar.
+    /// The tree that the environment belongs to: files or pillar.
     pub tree: TreeKind,
-    /// Which environment. It ends with its last source.
+    /// The environment to change. Removing its last source removes the environment.
     pub environment: Environment,
-    /// Which kind of source; null for all.
+    /// The kind of sources to remove. Null removes all sources.
     pub source: Option<SourceKind>,
 }
 
-/// What a push or a removal came to.
+/// The result of pushing files to an environment, or of removing its sources.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Pushed {
-    /// Files or pillar.
+    /// The tree that the environment belongs to: files or pillar.
     pub tree: TreeKind,
-    /// Which environment.
+    /// The affected environment.
     pub environment: Environment,
-    /// Its revision now; null if it was removed.
+    /// The environment's current revision. Null if the environment was removed.
     pub commit: Option<ObjectId>,
-    /// False if it was like this before.
+    /// Whether the environment changed.
     pub changed: bool,
-    /// What was left out, is hidden by another source, or does not render.
+    /// Warnings about files that were skipped, are hidden by another source, or fail to render.
     pub warnings: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! What became of one job on one minion.
+//! The history of one job on one minion.
 
 use crate::id::{JobId, MinionId};
 use crate::job::Progress;
@@ -6,58 +6,60 @@ use crate::time::LogicalTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One minion's part of a job, from its opening to its end or to what it waits for.
+/// The history of one job on one minion, from the job's submission to its end or to the step that
+/// it is waiting for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobHistory {
-    /// Which job.
+    /// The job id.
     pub jid: JobId,
-    /// Which minion.
+    /// The minion id.
     pub minion: MinionId,
-    /// Where it stands.
+    /// The job's current status on the minion.
     pub state: Progress,
-    /// What happened, in order; the last steps may be what is waited for.
+    /// The steps in chronological order. The last steps may describe what the job is still waiting
+    /// for.
     pub steps: Vec<HistoryStep>,
-    /// What an operator can do, if anything.
+    /// A suggested action for the operator, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
 }
 
-/// One step of a history.
+/// One step in the history of a job on a minion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryStep {
-    /// When, in the truth's time; nothing for what is so now.
+    /// The cluster time of the step. Absent if the step describes the current situation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<LogicalTime>,
-    /// What kind of step.
+    /// The kind of step.
     pub step: HistoryStepKind,
-    /// A sentence.
+    /// A human-readable description of the step.
     pub text: String,
 }
 
-/// What kind of step it is.
+/// The kind of a step in the history of a job on a minion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum HistoryStepKind {
-    /// A master took the job and a majority had it on disk.
+    /// A master accepted the job, and a majority of the masters wrote it to disk.
     Opened,
-    /// Its turn in a batch.
+    /// The status of the minion's slot in a batch.
     Slot,
-    /// Where the minion is.
+    /// The minion's connection status.
     Presence,
-    /// The way to the minion.
+    /// The status of delivering the job to the minion.
     Delivery,
-    /// The minion has it on disk.
+    /// The minion accepted the job and wrote it to disk.
     Accepted,
     /// The minion's result was committed.
     Committed,
-    /// It came to an end without a result.
+    /// The job ended on the minion without a result.
     Ended,
-    /// An answer that contradicts the recorded one is kept beside it.
+    /// The minion sent a return that differs from the stored one. Both are retained.
     Conflict,
 }
 
 impl HistoryStepKind {
-    /// Its word.
+    /// Returns the lower-case name of this kind of step, as the API spells it.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Opened => "opened",

@@ -1,22 +1,22 @@
-//! Pausing, resuming and ending jobs.
+//! The API response for killing a job.
 
 use crate::id::{JobId, MinionId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The result of killing a job: it is offered to no more minions, and those that may be running it
-/// were asked to stop.
+/// The result of killing a job. The job is offered to no more minions, and the minions that may be
+/// running it have been asked to stop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Killed {
-    /// The job that was ended.
+    /// The id of the job that was killed.
     pub killed: JobId,
-    /// How many minions had not accepted it and are not offered it any more.
+    /// The number of minions that had not accepted the job and will no longer be offered it.
     pub not_started: u32,
-    /// The job that asks the others to stop; its returns say whether they did. `None` if no minion
-    /// has to be asked.
+    /// The id of a second job that asks the remaining minions to stop. Its returns show whether
+    /// they did. Absent if no minion needs to be stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jid: Option<JobId>,
-    /// Whom it asks, sorted. Each of them may be running the job until it has answered one of the
-    /// two.
+    /// The ids of the minions that are asked to stop, sorted. Each may still be running the killed
+    /// job until it returns for either of the two jobs.
     pub targeted: Vec<MinionId>,
 }

@@ -1,5 +1,7 @@
-//! How a machine becomes a master: the token that an operator makes, what the machine asks with it,
-//! and what it is given.
+//! The API types for adding a master to a cluster.
+//!
+//! An operator creates a join token. The new machine sends a [`JoinRequest`] with the token's
+//! secret, and receives its certificates and the cluster's secrets in a [`JoinGrant`].
 
 use crate::codec::encode;
 use crate::crypto::{Fingerprint, Identity, PublicKey, Signature, SignatureError, Signed};
@@ -10,37 +12,39 @@ use crate::time::LogicalTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The body of a request for a join token.
+/// A request to create a join token, with which new masters can join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinTokenRequest {
-    /// How long it is good for, in milliseconds; at most 7 days.
+    /// The lifetime of the token, in milliseconds. At most 7 days.
     pub ttl_ms: u64,
-    /// How many masters may use it.
+    /// The number of masters that may join with the token.
     pub uses: u32,
 }
 
-/// A join token.
+/// A newly created join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JoinTokenView {
-    /// Give this to `saltern-master join`. Shown once.
+    /// The token to pass to `saltern-master join`. It is shown only once.
     pub token: String,
-    /// When it ends.
+    /// The cluster time at which the token expires.
     pub expires: LogicalTime,
 }
 
-/// What a join token holds, before it is written as base64url of its encoding.
+/// The contents of a join token, with which a new master joins the cluster. The token's text is
+/// this value, encoded and then written as base64url.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
-    /// API addresses of masters.
+    /// The API addresses of existing masters.
     pub addresses: Vec<Address>,
-    /// Whom to believe.
+    /// The fingerprint of the cluster's CA, with which the new master authenticates the existing
+    /// masters.
     pub ca_fingerprint: Fingerprint,
-    /// Proves the right to join. The truth holds its hash only.
+    /// The secret that authorizes the join. The cluster stores only its hash.
     pub secret: JoinSecret,
 }
 
-/// The secret half of a join token: 32 hexadecimal digits, never printed by `Debug`.
+/// The secret part of a join token, as 32 hexadecimal digits. It never appears in debug output.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct JoinSecret(pub String);
@@ -55,21 +59,21 @@ impl crate::codec::Encoded for JoinToken {
     const KIND: u8 = 50;
 }
 
-/// A machine that wants to become a master, as it describes itself.
+/// The description that a new master gives of itself when it asks to join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Joiner {
-    /// Its name.
+    /// The name of the new master.
     pub name: String,
-    /// Its identity.
+    /// The public identity key of the new master.
     pub public_key: PublicKey,
-    /// Where it will be reached.
+    /// The network addresses of the new master.
     pub endpoints: Endpoints,
-    /// Region label.
+    /// The region of the new master.
     pub region: String,
-    /// Zone label.
+    /// The zone of the new master within its region.
     pub zone: String,
-    /// Its feature level.
+    /// The newest feature level that the new master supports.
     pub level: u32,
 }
 
@@ -77,27 +81,31 @@ impl crate::codec::Encoded for Joiner {
     const KIND: u8 = 51;
 }
 
-/// The body of a join.
+/// A new master's request to join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinRequest {
-    /// The token's secret.
+    /// The secret from the join token.
     pub secret: JoinSecret,
-    /// Who wants to join.
+    /// The description of the new master.
     pub joiner: Joiner,
-    /// Made with the joiner's key, over the secret and the joiner: a public key alone proves no
-    /// identity.
+    /// A signature over `secret` and `joiner`, made with the new master's private key. It proves
+    /// that the sender owns the public key in `joiner`.
     pub signature: Signature,
 }
 
 impl JoinRequest {
-    /// Signed with `identity`, whose public half `joiner` names.
+    /// Creates a join request and signs it with `identity`, which must be the private key for
+    /// `joiner.public_key`.
     pub fn new(secret: JoinSecret, joiner: Joiner, identity: &Identity) -> Self {
         let signature = identity.sign(JOIN_CONTEXT, &statement(&secret, &joiner));
         Self { secret, joiner, signature }
     }
 
-    /// The joiner, if it holds the key that it names.
+    /// Verifies that the request was signed with the key in the new master's description, and
+    /// returns that description. The join secret itself is not validated here.
+    ///
+    /// Fails if the signature is invalid.
     pub fn verify(&self) -> Result<&Joiner, SignatureError> {
         let statement = statement(&self.secret, &self.joiner);
         self.joiner.public_key.verify(JOIN_CONTEXT, &statement, &self.signature)?;
@@ -105,34 +113,38 @@ impl JoinRequest {
     }
 }
 
-/// The sort of statement that a joiner signs.
+/// The domain separation string for the signatures in join requests.
 const JOIN_CONTEXT: &str = "saltern join";
 
-/// What a joiner signs: BLAKE3 of the secret (32 bytes), then itself.
+/// Returns the bytes that a joining master signs: the 32-byte BLAKE3 hash of the secret, followed
+/// by the encoded `joiner`.
 fn statement(secret: &JoinSecret, joiner: &Joiner) -> Vec<u8> {
     [blake3::hash(secret.0.as_bytes()).as_bytes().as_slice(), &encode(joiner)].concat()
 }
 
-/// What a joiner gets.
+/// The response to a successful join, with the certificates and secrets that the new master needs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JoinGrant {
-    /// Which cluster.
+    /// The id of the cluster.
     pub cluster: ClusterId,
-    /// Its number.
+    /// The Raft node id assigned to the new master.
     pub master: MasterId,
     /// The CA's public key.
     pub ca: PublicKey,
-    /// The CA's X.509 certificate, PEM.
+    /// The CA's X.509 certificate, in PEM format.
     pub ca_certificate_pem: String,
-    /// Its X.509 certificate for the mesh and the API, PEM.
+    /// The new master's X.509 certificate for the API and for connections between masters, in PEM
+    /// format.
     pub tls_certificate_pem: String,
-    /// Its certificate for sessions.
+    /// The new master's certificate for minion sessions.
     pub certificate: Signed<Certificate>,
-    /// The state secret, 64 hexadecimal digits.
+    /// The state secret, which encrypts the secret values in the replicated state, as 64
+    /// hexadecimal digits.
     pub state_secret: String,
-    /// The master list with it inside.
+    /// The master list, which already includes the new master.
     pub master_list: Signed<MasterList>,
-    /// The cluster's feature level: a joiner whose build does not know it goes no further.
+    /// The cluster's feature level. The new master stops joining if its build does not support this
+    /// level.
     pub level: u32,
 }
 
@@ -142,8 +154,8 @@ mod tests {
 
     #[test]
     fn a_join_is_believed_from_the_holder_of_the_key_only_and_exactly_as_it_was_signed() {
-        let own = Identity::from_seed([1; 32]);
-        let other = Identity::from_seed([2; 32]);
+        let joiner_identity = Identity::from_seed([1; 32]);
+        let other_identity = Identity::from_seed([2; 32]);
 
         let address = |port| Address::new("m2.example", port);
         let endpoints = Endpoints {
@@ -156,17 +168,24 @@ mod tests {
         let name = "m2".to_owned();
         let region = "eu".to_owned();
         let zone = "a".to_owned();
-        let joiner =
-            Joiner { name, public_key: own.public_key(), endpoints, region, zone, level: 1 };
+        let joiner = Joiner {
+            name,
+            public_key: joiner_identity.public_key(),
+            endpoints,
+            region,
+            zone,
+            level: 1,
+        };
         let secret = JoinSecret("00".repeat(16));
-        let request = JoinRequest::new(secret.clone(), joiner.clone(), &own);
+        let request = JoinRequest::new(secret.clone(), joiner.clone(), &joiner_identity);
         assert_eq!(request.verify(), Ok(&joiner));
 
-        let elsewhere = Joiner { zone: "b".into(), ..joiner.clone() };
+        // Signing with another key, or changing the secret or the joiner, invalidates the request.
+        let modified_joiner = Joiner { zone: "b".into(), ..joiner.clone() };
         for forged in [
-            JoinRequest::new(secret, joiner, &other),
+            JoinRequest::new(secret, joiner, &other_identity),
             JoinRequest { secret: JoinSecret("11".repeat(16)), ..request.clone() },
-            JoinRequest { joiner: elsewhere, ..request },
+            JoinRequest { joiner: modified_joiner, ..request },
         ] {
             assert_eq!(forged.verify(), Err(SignatureError::Forged), "{forged:?}");
         }

@@ -1,4 +1,5 @@
-//! Changes of the masters: what an operator asks for, what it would do, and how far it is.
+//! The API types for changing the cluster's membership, transferring leadership and rotating
+//! secrets.
 //!
 //! ```text
 //!   POST /v1/cluster/members           MemberRequest     → Answer<MemberAnswer>
@@ -7,28 +8,28 @@
 //!   GET  /v1/cluster/secrets                             → Answer<SecretsView>
 //! ```
 //!
-//! A request with `dry_run` changes nothing and says what it would do. The other one names the
-//! master list that the plan was made upon: if the masters changed meanwhile it is refused, and the
-//! operator looks again.
+//! A request with `dry_run` changes nothing and returns a plan. The real request then includes the
+//! version of the master list that the plan was based on. If the masters have changed in the
+//! meantime, the request is rejected, and the operator must review a new plan.
 
 use crate::id::MasterId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A change of one master.
+/// A change to the role or status of one master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberChange {
-    /// It is to vote.
+    /// Makes the master a voter.
     Promote,
-    /// It is to vote no more, and stays a learner.
+    /// Turns a voter into a learner.
     Demote,
-    /// It is to leave the cluster for ever.
+    /// Removes the master from the cluster permanently.
     Remove,
-    /// It is to give its minions and its leadership away.
+    /// Moves the master's minions, and the leadership if it is the leader, to other masters.
     Drain,
-    /// It is to take minions again.
+    /// Lets a drained master accept minions again.
     Undrain,
 }
 
@@ -44,109 +45,112 @@ impl fmt::Display for MemberChange {
     }
 }
 
-/// The body of a request to change a master.
+/// A request to change the role or status of a master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MemberRequest {
-    /// What is to be done.
+    /// The change to make.
     pub change: MemberChange,
-    /// To whom: a name, or a number.
+    /// The name or numeric id of the master to change.
     pub master: String,
-    /// The (generation, version) of the master list that the plan was made upon. Without one,
-    /// whatever stands now counts.
+    /// The generation and version of the master list that the reviewed plan was based on. The
+    /// request is rejected if the list has changed since. If absent, the change applies to the
+    /// current list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master_list: Option<(u64, u64)>,
-    /// Whether only to say what would be done.
+    /// Whether to only return the plan, without making the change.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// What a change does, worked out before it is done.
+/// The plan for a change to a master, computed before the change is made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberPlan {
-    /// What is asked for.
+    /// The requested change.
     pub change: MemberChange,
-    /// Whose turn it is; 0 if there is no such master (any more).
+    /// The id of the affected master, or 0 if that master does not exist or no longer exists.
     pub master: MasterId,
-    /// Its name.
+    /// The name of the affected master.
     pub name: String,
-    /// The (generation, version) of the master list that this was worked out upon.
+    /// The generation and version of the master list that this plan is based on.
     pub master_list: (u64, u64),
-    /// What will be done, in order. Empty: nothing, it is so already.
+    /// The steps that will be performed, in order. Empty if the master is already in the requested
+    /// state.
     pub steps: Vec<String>,
-    /// What an operator should know before.
+    /// Warnings that the operator should read before confirming.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// Why it will not be done, with the numbers and the remedy.
+    /// The reason why the change is not allowed, with the relevant numbers and a suggested fix.
+    /// Absent if it is allowed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
-    /// The voters before and after, by name.
+    /// The names of the voters before and after the change.
     pub voters: (Vec<String>, Vec<String>),
-    /// How many more voters may die before writes stop, before and after.
+    /// The number of voters that may fail without stopping writes, before and after the change.
     pub tolerance: (u32, u32),
 }
 
-/// How a change went.
+/// The response to a request to change a master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberAnswer {
-    /// What it does.
+    /// The plan for the change.
     pub plan: MemberPlan,
-    /// Whether everything is as it is to be.
+    /// Whether the change has been fully carried out.
     pub complete: bool,
-    /// What is still under way, for people.
+    /// A human-readable description of the step that is still in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
 }
 
-/// The body of a request to hand leadership over.
+/// A request to transfer the Raft leadership to another master.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferRequest {
-    /// To whom: a name or a number. Without one the leader chooses.
+    /// The name or numeric id of the new leader. If absent, the current leader chooses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// Whether only to say who would lead.
+    /// Whether to only report which master would become the leader.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// How leadership went over.
+/// The result of a leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TransferAnswer {
-    /// Who led.
+    /// The name of the previous leader.
     pub from: String,
-    /// Who leads, or would.
+    /// The name of the new leader, or in a dry run of the master that would become the leader.
     pub to: String,
-    /// Whether anything changed.
+    /// Whether the leader changed.
     pub changed: bool,
-    /// How long it took until the other one led, in milliseconds.
+    /// The time until the new leader took over, in milliseconds.
     pub took_ms: u64,
 }
 
-/// The state secret, which seals every secret value of the truth. Says nothing of the secret
-/// itself.
+/// The rotation status of the state secret, the key that encrypts all secret values in the
+/// replicated state. It reveals nothing about the secret itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SecretsView {
-    /// How often it was changed: the number of the one in force.
+    /// The number of the current state secret, which increases with each rotation.
     pub epoch: u64,
-    /// The number that it is to reach; above `epoch` while a rotation is under way.
+    /// The target of `epoch`. It is greater than `epoch` while a rotation is in progress.
     pub wanted: u64,
-    /// Masters that are known to hold the one in force, by name.
+    /// The names of the masters that are known to have the current state secret.
     pub holders: Vec<String>,
-    /// Masters of the master list that are not known to hold it yet: they ask for it as soon as
-    /// they are reached.
+    /// The names of the masters that are not known to have the current state secret yet. They
+    /// request it as soon as they are reachable.
     pub missing: Vec<String>,
-    /// Masters that were reported for dealing a wrong part of the CA's key.
+    /// The masters that were reported for distributing an invalid share of the CA's key.
     #[serde(default)]
     pub wrong_dealers: Vec<WrongDealer>,
 }
 
-/// A report that a master dealt a wrong part of the CA's key. It stands until one of the two
-/// masters is removed.
+/// A report that a master sent another master an invalid share of the CA's key. The report remains
+/// until one of the two masters is removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WrongDealer {
-    /// The name of the master that dealt.
+    /// The name of the master that sent the invalid share.
     pub dealer: String,
-    /// The name of the master that found the fault.
+    /// The name of the master that detected the invalid share.
     pub witness: String,
 }

@@ -1,13 +1,17 @@
-//! The operator's API: JSON over HTTPS (port 4511) and over the unix socket, the same on both.
+//! The types of the operator API. The API serves the same JSON over HTTPS (port 4511) and over a
+//! Unix socket.
 //!
-//! The routes stand in `cluster/api/src/routes/table.rs`; a master describes them at
+//! The routes are defined in `cluster/api/src/routes/table.rs`, and a master describes them at
 //! `/v1/openapi.json`.
 //!
-//! Every query takes `revision=N` (read at least that far) and every answer carries one. Errors are
-//! `{"error": Failure}` with the HTTP status of [`ApiErrorCode::status`]. Writes take the header
-//! `saltern-request` (a [`crate::RequestId`]): a retry by the same caller under the same id finds
-//! the first answer, and another request under that id is refused. Any request takes the header
-//! `saltern-deadline-ms`: for how long the client waits.
+//! Every query accepts `revision=N`, which requests a state at least as new as Raft log index N.
+//! Every response includes the index that it reflects. Errors have the form `{"error": ApiError}`,
+//! with the HTTP status given by [`ApiErrorCode::status`].
+//!
+//! Writes accept the header `saltern-request` (a [`crate::RequestId`]). A retry by the same caller
+//! with the same id gets the first response, and a different request with that id is rejected.
+//! Every request accepts the header `saltern-deadline-ms`, which states how long the client will
+//! wait.
 
 mod audit;
 pub mod changes;
@@ -48,115 +52,120 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Header that names a write; 32 hexadecimal digits.
+/// The HTTP header that carries the idempotency key of a write, as 32 hexadecimal digits.
 pub const REQUEST_HEADER: &str = "saltern-request";
 
-/// Header that names the cluster for which a request is meant: the fingerprints of one or more CAs,
-/// separated by commas. A master with another CA refuses the request. Clients send it on the unix
-/// socket, where no certificate identifies the cluster.
+/// The HTTP header that identifies the cluster that a request is meant for, as a comma-separated
+/// list of CA fingerprints. A master with a different CA rejects the request. Clients send this
+/// header on the Unix socket, where no certificate identifies the cluster.
 pub const CA_HEADER: &str = "saltern-ca";
 
-/// Header that says for how many milliseconds the client waits: what is not begun by then is not
-/// done any more.
+/// The HTTP header that states how long the client will wait, in milliseconds. The master drops
+/// work that has not started by then.
 pub const DEADLINE_HEADER: &str = "saltern-deadline-ms";
 
-/// A stream of server-sent events carries something at least this often, a comment if nothing else,
-/// in milliseconds: a client takes three times this long of silence for a frozen master and goes on
-/// at another.
+/// The maximum interval between two messages on a stream of server-sent events, in milliseconds.
+///
+/// The master sends a comment if it has no event. After three intervals of silence, a client
+/// assumes that the master is frozen and switches to another master.
 pub const EVENTS_KEEPALIVE_MS: u64 = 3_000;
 
-/// Any answer: what was asked for, and how fresh it is.
+/// The envelope of every successful API response. It holds the requested value and shows how up to
+/// date that value is.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Answer_{T}")]
 pub struct Answer<T> {
-    /// What the answering master had applied.
+    /// The last Raft log index that the responding master had applied.
     pub revision: LogIndex,
-    /// The truth's time at that revision.
+    /// The cluster time at that log index.
     pub as_of: LogicalTime,
-    /// Milliseconds since the master last had quorum contact, if its lease has passed: the answer
-    /// may be old.
+    /// The time since the master last had contact with a quorum, in milliseconds. Present only if
+    /// the master's lease has expired, which means that the response may be out of date.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale_ms: Option<u64>,
-    /// The name of the answering master.
+    /// The name of the responding master.
     pub master: String,
-    /// What was asked for.
+    /// The requested value.
     pub value: T,
 }
 
-/// One key.
+/// A minion key and its acceptance status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyView {
-    /// Whose it says it is.
+    /// The minion id that the key was submitted for.
     pub minion: MinionId,
-    /// What was decided.
+    /// The acceptance status of the key.
     pub state: KeyState,
-    /// SHA-256 of the public key.
+    /// The SHA-256 hash of the public key.
     pub fingerprint: Fingerprint,
-    /// The minion's number, once accepted.
+    /// The minion's sequential number in the cluster. Absent until the key is first accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordinal: Option<Ordinal>,
-    /// First seen.
+    /// The cluster time at which the key was first submitted.
     pub submitted: LogicalTime,
-    /// The address that it came from, or the /64 network of an IPv6 one, if the master knew.
+    /// The address that the key was submitted from (for IPv6, its /64 network), if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
-    /// Last decision.
+    /// The cluster time of the latest decision about the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decided: Option<LogicalTime>,
-    /// Who decided.
+    /// The operator who made the latest decision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decided_by: Option<String>,
 }
 
-/// Which keys a decision is about.
+/// The minion keys to accept, reject or delete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum KeySelection {
-    /// Every key to which the decision applies.
+    /// All keys to which the operation applies.
     All,
-    /// Ids that match this glob.
+    /// The keys of the minions whose ids match this glob.
     Glob(String),
-    /// The key with this fingerprint (a prefix of at least 8 digits that names one key only).
+    /// The key with this fingerprint. A prefix of at least 8 digits is enough if it matches only
+    /// one key.
     Fingerprint(String),
-    /// The same among the keys of one id: machines that were copied with their data directory share
-    /// a key.
+    /// The key with this fingerprint among the keys of one minion id. The id is needed because
+    /// machines that were cloned together with their data directory share a key.
     Key {
-        /// Whose key.
+        /// The id of the minion.
         minion: MinionId,
-        /// Its fingerprint, or a prefix of it.
+        /// The key's fingerprint, or a prefix of it.
         fingerprint: String,
     },
 }
 
-/// The body of accept, reject and delete.
+/// A request to accept, reject or delete minion keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KeyDecision {
-    /// Which keys.
+    /// The keys to change.
     pub select: KeySelection,
-    /// Also take keys out of `rejected` or `denied` (accept), or `accepted` (reject). Without it,
-    /// accept and reject take pending keys only.
+    /// Whether to include keys that are no longer pending. If set, accepting also applies to
+    /// `rejected` and `denied` keys, and rejecting also applies to `accepted` keys. Otherwise, both
+    /// apply only to pending keys.
     #[serde(default)]
     pub include_decided: bool,
 }
 
-/// Which keys changed.
+/// The result of accepting, rejecting or deleting minion keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyChanges {
-    /// The keys as they are now (as they were, for delete).
+    /// The changed keys with their new status. Deleted keys are shown as they were before deletion.
     pub changed: Vec<KeyView>,
-    /// Minions that were selected by name and have several keys: nothing was accepted for them.
+    /// The minions that were selected by id but have several keys. None of their keys was accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contested: Vec<MinionId>,
 }
 
-/// The body of a submission.
+/// A request to submit a job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "Submit")]
 pub struct Submit {
-    /// For whom.
+    /// The minions to run the job on.
     pub target: Target,
-    /// `module.function`.
+    /// The function to run, as `module.function`.
     pub function: String,
     /// Positional arguments.
     #[serde(default)]
@@ -164,30 +173,33 @@ pub struct Submit {
     /// Keyword arguments.
     #[serde(default)]
     pub keywords: Map,
-    /// The arguments as typed, in place of `arguments` and `keywords`: the master splits them
-    /// ([`crate::function::Invocation::from_raw_arguments`]).
+    /// The arguments as typed on a command line, as an alternative to `arguments` and `keywords`.
+    /// The master parses them according to the function's parameters.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub raw_arguments: Vec<String>,
-    /// How long minions may accept it, in milliseconds; the setting `job_ttl_ms` if absent. In a
-    /// batch, from their turn on.
+    /// The time during which minions may accept the job, in milliseconds. In a batch, it starts
+    /// when a minion gets its slot. The default is the setting `job_ttl_ms`.
     #[serde(default)]
     pub ttl_ms: Option<u64>,
-    /// How it goes to so many minions at a time; to all at once if absent.
+    /// The options for running the job on a limited number of minions at a time. If absent, the job
+    /// goes to all minions at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch: Option<Batch>,
-    /// For so many of those that the target matches, drawn at random; for all of them if absent.
+    /// The number of matching minions to pick at random. If absent, the job runs on all matching
+    /// minions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subset: Option<u32>,
 }
 
-/// A submitted job.
+/// The response to a job submission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Submitted {
-    /// Its name.
+    /// The id of the new job.
     pub jid: JobId,
-    /// For whom it is, sorted.
+    /// The ids of the targeted minions, sorted.
     pub targeted: Vec<MinionId>,
-    /// Ids that its target lists and that no accepted minion had: it is not for them.
+    /// The ids in a list target that did not belong to an accepted minion. The job does not run on
+    /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmatched: Vec<Missing>,
 }
@@ -195,29 +207,29 @@ pub struct Submitted {
 /// A page of jobs, newest first.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JobPage {
-    /// The jobs.
+    /// The jobs on this page.
     pub jobs: Vec<JobSummary>,
-    /// Hand back as `before` for the next page.
+    /// The value to pass as `before` to get the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<JobId>,
 }
 
-/// Whether a job still waits for a minion.
+/// The state of a job as a whole: whether it is still waiting for any minion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
-    /// At least one minion owes an answer.
+    /// At least one minion has yet to return.
     Open,
-    /// Every targeted minion is settled.
+    /// Every targeted minion has either returned or will no longer run the job.
     Done,
 }
 
-/// One job in a list.
+/// A summary of one job, as shown in a list of jobs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JobSummary {
-    /// Its name.
+    /// The job id.
     pub jid: JobId,
-    /// `module.function`.
+    /// The function that the job runs, as `module.function`.
     #[serde(rename = "fun")]
     pub function: String,
     /// Positional arguments.
@@ -225,57 +237,57 @@ pub struct JobSummary {
     /// Keyword arguments.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub keywords: Map,
-    /// What the operator wrote.
+    /// The target expression as the operator wrote it.
     pub target: Target,
-    /// Who asked.
+    /// The name of the user who submitted the job.
     pub user: String,
-    /// When it was taken.
+    /// The cluster time at which a master accepted the job.
     pub opened: LogicalTime,
-    /// Whether a minion still owes an answer.
+    /// Whether the job is still waiting for any minion.
     pub state: JobState,
-    /// How many minions it is for.
+    /// The number of targeted minions.
     pub targeted: u32,
-    /// How many have returned (a result, good or bad).
+    /// The number of minions that have returned, successfully or not.
     pub returned: u32,
-    /// Where it stands, if it goes to so many minions at a time.
+    /// The options and progress of the batch. Absent unless the job runs in a batch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch: Option<BatchView>,
 }
 
-/// One minion's return.
+/// One minion's return for a job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ReturnView {
-    /// What the function returned.
+    /// The function's return value.
     #[serde(rename = "return")]
     pub value: Value,
-    /// Exit code.
+    /// The exit code, which is 0 on success.
     pub retcode: i32,
-    /// Whether it worked.
+    /// Whether the function succeeded.
     pub success: bool,
-    /// Where the minion stands: returned, failed or interrupted.
+    /// The job's final status on the minion: `returned`, `failed` or `interrupted`.
     pub state: Progress,
-    /// The master that carried it into the log.
+    /// The name of the master that received the return and wrote it to the Raft log.
     pub master: String,
-    /// How long it ran, in milliseconds.
+    /// The run time of the function, in milliseconds.
     pub duration_ms: u64,
 }
 
-/// Why a targeted minion has not answered.
+/// A minion that has not returned for a job, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Missing {
-    /// Which minion.
+    /// The id of the minion.
     pub minion: MinionId,
-    /// Where it stands: held, waiting, accepted, expired, unreachable, cancelled, skipped or
-    /// killed.
+    /// The job's status on the minion, such as `held`, `waiting`, `accepted`, `expired`,
+    /// `unreachable`, `cancelled`, `skipped` or `killed`.
     pub state: Progress,
-    /// A sentence: `disconnected since …`, `delivered, still running`, `expired`,
-    /// `key not accepted`, `its master is unreachable`.
+    /// A human-readable reason, such as `disconnected since …`, `delivered, still running`,
+    /// `expired`, `key not accepted` or `its master is unreachable`.
     pub reason: String,
     /// Whether the minion is connected. Absent if its connection has no bearing on the reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub presence: Option<Presence>,
-    /// What the minion is doing, such as `running, at state 2 of 5: cmd.run`. Absent unless the
-    /// minion is known to be running the job.
+    /// The minion's current activity, such as `running, at state 2 of 5: cmd.run`. Absent unless
+    /// the minion is known to be running the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activity: Option<String>,
 }
@@ -286,8 +298,11 @@ impl Missing {
         Self { minion, state, reason: reason.into(), presence: None, activity: None }
     }
 
-    /// An id that was named and is no accepted minion's; `key` is the state of its key by now, if
-    /// it has one.
+    /// Creates the entry for an id that a job's target listed, but that did not belong to an
+    /// accepted minion when the job was opened.
+    ///
+    /// `key` is the current status of the key for that id, or `None` if there is no key. It
+    /// determines the reason text.
     pub fn unmatched(minion: MinionId, key: Option<KeyState>) -> Self {
         let reason = match key {
             None | Some(KeyState::Denied) => "no minion has this id",
@@ -299,254 +314,269 @@ impl Missing {
     }
 }
 
-/// One job, whole.
+/// The details of a job, including its returns and the minions that have not returned.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JobView {
-    /// What a list shows.
+    /// The fields that a list of jobs also shows.
     #[serde(flatten)]
     pub summary: JobSummary,
-    /// The master that accepted it.
+    /// The name of the master that accepted the job.
     pub master: String,
-    /// The ids it is for, sorted.
+    /// The ids of the targeted minions, sorted.
     pub minions: Vec<MinionId>,
-    /// Who returned what.
+    /// The returns, by minion id.
     pub returns: BTreeMap<MinionId, ReturnView>,
-    /// Who has not, and why.
+    /// The targeted minions that have not returned, each with the reason.
     pub missing: Vec<Missing>,
-    /// Ids that its target lists and that no accepted minion had: it is not for them.
+    /// The ids in a list target that did not belong to an accepted minion. The job does not run on
+    /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmatched: Vec<Missing>,
-    /// If `returns` is one page and more may follow: hand this back as `after`.
+    /// The value to pass as `after` to get the next page of `returns`. Absent if there are no more
+    /// pages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Ordinal>,
-    /// How many masters the reasons go by; absent from masters that do not say.
+    /// The number of masters whose connection data the reasons in `missing` are based on. Absent if
+    /// the responding master does not report it.
     #[serde(flatten)]
     pub coverage: Option<Coverage>,
 }
 
-/// One step of a running job, as a server-sent event. The event's name is the variant in snake
-/// case.
+/// A server-sent event about the progress of a running job. The event's name is the variant's name
+/// in snake case.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "event")]
 pub enum JobEvent {
     /// A minion returned.
     Return {
-        /// Which.
+        /// The minion that returned.
         minion: MinionId,
-        /// What.
+        /// The minion's return.
         #[serde(flatten)]
         view: ReturnView,
     },
-    /// A minion will not return any more: expired, unreachable.
+    /// A minion will no longer return, for example because the job expired or the minion is
+    /// unreachable.
     Missing(Missing),
-    /// The turn of some minions has come, or the job was paused, resumed or ended: how it stands
-    /// now.
+    /// The new progress of a batch, after some minions got a slot or the job was paused, resumed or
+    /// stopped.
     Batch(BatchView),
-    /// Every targeted minion is settled. Last event of the stream.
+    /// Every targeted minion has either returned or will no longer run the job. This is the last
+    /// event of the stream.
     Done {
-        /// What the master had applied.
+        /// The last Raft log index that the master had applied.
         revision: LogIndex,
     },
 }
 
-/// How many masters told of their sessions. What an answer says of who is connected covers no more
-/// than these.
+/// The number of masters that reported their minion sessions. Information about connected minions
+/// in a response covers only these masters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Coverage {
-    /// Masters whose sessions are counted.
+    /// The number of masters that reported their sessions.
     pub masters_heard: u32,
-    /// Masters there are.
+    /// The total number of masters.
     pub masters_all: u32,
 }
 
 impl Coverage {
-    /// Whether every master was heard.
+    /// Returns whether every master reported its minion sessions.
     pub fn is_whole(&self) -> bool {
         self.masters_heard >= self.masters_all
     }
 }
 
 impl std::fmt::Display for Coverage {
-    /// `2/3 masters`.
+    /// Formats the coverage like `2/3 masters`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}/{} masters", self.masters_heard, self.masters_all)
     }
 }
 
-/// Minions and how much of the cluster the list covers.
+/// The list of minions, with the number of masters that contributed connection data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MinionList {
-    /// Accepted minions by id.
+    /// The accepted minions, ordered by id.
     pub minions: Vec<MinionView>,
-    /// Masters whose sessions are counted.
+    /// The number of masters that reported their sessions.
     pub masters_heard: u32,
-    /// Masters there are.
+    /// The total number of masters.
     pub masters_all: u32,
 }
 
-/// Whether a minion has a session somewhere.
+/// The connection status of a minion across all masters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Presence {
-    /// Attached to a master that answers.
+    /// The minion is connected to a reachable master.
     Connected,
-    /// Attached to no master that answers, and every master answers.
+    /// All masters are reachable, and the minion is connected to none of them.
     Disconnected,
-    /// Its master, or some master, does not answer.
+    /// The status cannot be determined, because the minion's master or another master is
+    /// unreachable.
     Unknown,
 }
 
-/// One minion.
+/// An accepted minion and its current status.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MinionView {
-    /// Its name.
+    /// The minion id.
     pub id: MinionId,
-    /// Its number.
+    /// The minion's sequential number in the cluster.
     pub ordinal: Ordinal,
-    /// Whether it has a session.
+    /// Whether the minion is connected to a master.
     pub presence: Presence,
-    /// The name of the master it is (or was last) attached to.
+    /// The name of the master that the minion is connected to, or was last connected to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master: Option<String>,
-    /// When that began (or ended, if disconnected), wall clock of that master.
+    /// The time at which the minion connected (or disconnected, if it is offline), by that master's
+    /// wall clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<LogicalTime>,
-    /// Program version.
+    /// The version of the minion's program.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The shortest of the last few round trips of a ping to its master, in microseconds, as the
-    /// minion measured them.
+    /// The shortest recent ping round-trip time to the master, in microseconds, as measured by the
+    /// minion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round_trip_us: Option<u64>,
-    /// The newest job that is for it, among the newest ones that the truth holds.
+    /// The newest job that targets this minion. Only the cluster's most recent jobs are searched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_job: Option<JobId>,
-    /// When two agents were found at work under its key. Its jobs wait until an operator accepts
-    /// that key again, or deletes it.
+    /// The time at which two minion processes were found running with this minion's key. The
+    /// minion's jobs are on hold until an operator accepts the key again or deletes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloned: Option<LogicalTime>,
-    /// What is wrong with its data directory, as it says itself.
+    /// A problem with the minion's data directory, as reported by the minion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_error: Option<String>,
-    /// Why it cannot reach its master's fan-out, as it says itself. It gets every job through its
-    /// session instead.
+    /// The reason why the minion cannot subscribe to its master's broadcasts (the fan-out), as
+    /// reported by the minion. The minion receives every job through its session instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fanout_error: Option<String>,
-    /// Why its kernel refuses the configured `tcp_congestion`, if it does.
+    /// The reason why the minion's kernel rejects the configured `tcp_congestion`, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub congestion_refusal: Option<String>,
-    /// Its grains; only in `/v1/minions/{id}`.
+    /// The minion's grains. Present only in `/v1/minions/{id}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grains: Option<Map>,
-    /// How many masters told of their sessions; only in `/v1/minions/{id}`, a list says it once.
+    /// The number of masters that reported their minion sessions. Present only in
+    /// `/v1/minions/{id}`, because the list of minions includes it once for all minions.
     #[serde(flatten)]
     pub coverage: Option<Coverage>,
 }
 
-/// The cluster as one master sees it.
+/// The status of the cluster, as seen by the responding master.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterStatus {
-    /// Which cluster.
+    /// The id of the cluster.
     pub cluster: ClusterId,
-    /// SHA-256 of the CA's key, which minions pin.
+    /// The SHA-256 hash of the CA's public key. Minions pin this fingerprint.
     pub ca_fingerprint: Fingerprint,
-    /// Whether a majority answers.
+    /// Whether a majority of the voters is reachable.
     pub quorum: bool,
-    /// How many more voters may die before writes stop.
+    /// The number of additional voters that may fail without stopping writes.
     pub failure_tolerance: u32,
-    /// The leader, if known.
+    /// The name of the Raft leader, if known.
     pub leader: Option<String>,
-    /// Raft term.
+    /// The current Raft term.
     pub term: u64,
-    /// The members.
+    /// The masters of the cluster.
     pub members: Vec<MemberStatus>,
-    /// Accepted minions.
+    /// The number of accepted minions.
     pub minions_accepted: u64,
-    /// Minions with a session on a master that answers.
+    /// The number of minions that are connected to a reachable master.
     pub minions_connected: u64,
-    /// How many masters told of their sessions; absent from masters that do not say.
+    /// The number of masters that reported their minion sessions. Absent if the responding master
+    /// does not report it.
     #[serde(flatten)]
     pub coverage: Option<Coverage>,
-    /// Open jobs.
+    /// The number of jobs that are still waiting for a minion.
     pub jobs_open: u64,
-    /// Orders masters' master lists.
+    /// The generation and version of the responding master's master list. A higher pair means a
+    /// newer list.
     pub master_list: (u64, u64),
-    /// The cluster's feature level: it rises once every voter runs a version that knows the next
-    /// one.
+    /// The cluster's feature level. It increases once every voter runs a version that supports the
+    /// next level.
     pub level: u32,
-    /// What the scheduled backups of the answering master came to, if it makes any.
+    /// The status of the responding master's scheduled backups. Absent if that master makes none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
-    /// The group's timing; absent from masters that do not say.
+    /// The cluster's Raft timing profile. Absent if the responding master does not report it.
     #[serde(default)]
     pub timing: Option<TimingStatus>,
-    /// Problems with settings and with sources of files.
+    /// Problems with the cluster's settings and file sources.
     #[serde(default)]
     pub warnings: Vec<ClusterWarning>,
 }
 
-/// A problem of the cluster, with its remedy.
+/// A problem with the cluster, and a suggested fix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterWarning {
-    /// The check of `saltern doctor` that reports it: `settings` or `sources`.
+    /// The name of the `saltern doctor` check that reports the problem: `settings` or `sources`.
     pub check: String,
     /// The name of the master concerned, or `cluster`.
     pub subject: String,
-    /// What is wrong.
+    /// A description of the problem.
     pub text: String,
-    /// What to do about it.
+    /// The suggested fix.
     pub remedy: String,
-    /// True if something does not work as configured; false if it works but is risky.
+    /// Whether something does not work as configured. If false, it works but is risky.
     pub is_error: bool,
 }
 
-/// One member.
+/// The status of one master of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberStatus {
-    /// Its number.
+    /// The master's Raft node id.
     pub id: MasterId,
-    /// Its name.
+    /// The master's name.
     pub name: String,
-    /// `leader`, `follower`, `learner`, `joining` or `quarantined`.
+    /// The master's current role: `leader`, `follower`, `learner`, `joining` or `quarantined`.
     pub role: String,
-    /// Where it stands in its life.
+    /// The master's lifecycle stage.
     pub state: MasterState,
-    /// Where it is reached.
+    /// The master's network addresses.
     pub endpoints: Endpoints,
-    /// Region label.
+    /// The master's region.
     pub region: String,
-    /// Zone label.
+    /// The master's zone within its region.
     pub zone: String,
-    /// Whether the answering master hears from it.
+    /// Whether the responding master can reach this master.
     pub reachable: bool,
-    /// What made it take part no more, if it said so before it ended: its data cannot be trusted.
+    /// The reason why this master stopped participating because its data cannot be trusted. Present
+    /// only if the master reported that reason before it stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quarantined: Option<String>,
-    /// Last log index it is known to have, if the answering master knows.
+    /// The last Raft log index that this master is known to have. Null if the responding master
+    /// does not know it.
     #[serde(default)]
     pub last_log: Option<u64>,
-    /// Entries it lacks, if known.
+    /// The number of log entries by which this master is behind, if known.
     #[serde(default)]
     pub lag: Option<u64>,
-    /// How it stands with revisions of files and pillar, if it answers and the cluster has any.
+    /// Whether this master has all usable revisions of files and pillar. Absent if the master is
+    /// unreachable or the cluster has no revisions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<crate::environment::FilesStatus>,
-    /// Round trip from the answering master, in microseconds, if measured.
+    /// The round-trip time from the responding master to this master, in microseconds, if measured.
     #[serde(default)]
     pub round_trip_us: Option<u64>,
-    /// What is measured of the way from the answering master, over the last minutes.
+    /// Statistics of the round-trip times from the responding master to this master over the last
+    /// few minutes.
     #[serde(default)]
     pub round_trip: Option<RoundTrip>,
-    /// Sessions it holds, if it answers.
+    /// The number of minion sessions on this master. Null if the master is unreachable.
     #[serde(default)]
     pub minions: Option<u64>,
-    /// Program version, if it answers.
+    /// The version of this master's program. Null if the master is unreachable.
     #[serde(default)]
     pub version: Option<String>,
-    /// The newest feature level that its program knows, if it answers.
+    /// The newest feature level that this master's program supports. Null if the master is
+    /// unreachable.
     #[serde(default)]
     pub level: Option<u32>,
-    /// Why its kernel refuses the configured `tcp_congestion`, if it does.
+    /// The reason why this master's kernel rejects the configured `tcp_congestion`, if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub congestion_refusal: Option<String>,
 }

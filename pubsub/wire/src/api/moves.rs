@@ -1,58 +1,60 @@
-//! Minions that an operator sends to another master.
+//! The API types for moving minions to another master.
 //!
 //! ```text
-//!   POST /v1/moves   MoveRequest → Answer<MoveAnswer>     asks them, or (without `ask`) only says how far they are
+//!   POST /v1/moves   MoveRequest → Answer<MoveResponse>
 //! ```
 //!
-//! A request names for each minion the master that it is to leave: a minion that is not there any
-//! more has moved, so a request may be repeated. It is answered at once; the client polls until
-//! every minion has moved or the time is over.
+//! A request lists the master that each minion should leave. A minion that is no longer at that
+//! master counts as moved, so a request is safe to repeat. The master responds immediately. The
+//! client then polls (without `ask`) until every minion has moved or the time is up.
 
 use crate::id::MinionId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Most minions in one request: what a master attaches in about half a second, so that one page of
-/// a long list does not overload a master that receives them all.
+/// The maximum number of minions in one move request. A master can attach this many in about half a
+/// second, so one request cannot overload a master that receives them all.
 pub const MOVES_MAX: usize = 500;
 
-/// How long a minion that was asked may take, in milliseconds: it dials, shakes hands and
-/// subscribes in a fraction of a second, and waits its turn where there is a queue. Past it, it
-/// stays where it is.
+/// The time allowed for a minion to move to another master, in milliseconds. After that, the minion
+/// stays with its current master.
+///
+/// Connecting, the handshake and subscribing take a fraction of a second. The rest of the time
+/// allows for waiting in the new master's queue.
 pub const MOVE_WITHIN_MS: u64 = 10_000;
 
-/// The body of a request to move minions.
+/// A request to move minions to another master, or to check on their progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MoveRequest {
-    /// Which minions, and the name of the master that each is to leave; at most [`MOVES_MAX`].
+    /// The minions to move, each with the name of the master that it should leave. At most 500
+    /// ([`MOVES_MAX`]).
     pub minions: BTreeMap<MinionId, String>,
-    /// The master that they are to work through: a name, or a number. Without one each minion
-    /// chooses.
+    /// The name or numeric id of the master to move to. If absent, each minion chooses a master.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// Whether they are to be asked; otherwise it is only said where they are.
+    /// Whether to ask the minions to move. If false, the response only reports their progress.
     pub ask: bool,
 }
 
-/// How far minions are that were asked to move.
+/// The progress of minions that were asked to move to another master.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MoveAnswer {
-    /// They work through another master now, by its name: the one that was named, or any but the
-    /// one before.
+    /// The minions that have moved, each with the name of its new master. That is the requested
+    /// master or, if none was requested, any master other than the previous one.
     pub moved: BTreeMap<MinionId, String>,
-    /// They were asked, and are on their way.
+    /// The minions that have been asked to move and have not arrived yet.
     pub asked: Vec<MinionId>,
-    /// They do not move.
+    /// The minions that will not move, each with the reason.
     pub stayed: Vec<Stayed>,
 }
 
-/// A minion that does not move.
+/// A minion that will not move to another master, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Stayed {
-    /// Which.
+    /// The id of the minion.
     pub minion: MinionId,
-    /// Why, for people.
+    /// A human-readable reason.
     pub reason: String,
 }

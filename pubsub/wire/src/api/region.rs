@@ -1,85 +1,87 @@
-//! What masters say about regions: distances, timing, and what the loss of some of them would mean.
+//! The API types for multi-region clusters: latencies, Raft timing, and forecasts of the effect of
+//! losing masters.
 
 use crate::profile::{Profile, ProfileChoice};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The group's timing, as the answering master knows it.
+/// The cluster's Raft timing profile, as seen by the responding master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TimingStatus {
-    /// What the operator set.
+    /// The value of the `profile` setting.
     pub profile: ProfileChoice,
-    /// What every master is to run with.
+    /// The timing profile that every master should be running with.
     pub timing: Profile,
-    /// Masters that run with another timing, or one of their own, by name: each starts anew in its
-    /// turn.
+    /// The names of the masters that run with a different profile or with custom timeouts. Masters
+    /// restart one at a time to adopt a new profile.
     #[serde(default)]
     pub mismatched_masters: Vec<String>,
-    /// Why the timing does not fit what is measured, with the remedy.
+    /// A warning that the timing does not fit the measured latency, with a suggested fix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latency_warning: Option<String>,
-    /// The region that is to lead; empty for none.
+    /// The region that should hold the Raft leader. Empty for no preference.
     #[serde(default)]
     pub preferred_region: String,
 }
 
-/// What is measured of the way between two masters, in microseconds.
+/// Statistics of the round-trip times measured between two masters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RoundTrip {
-    /// Half of the round trips took no longer.
+    /// The median round-trip time, in microseconds.
     pub p50_us: u64,
-    /// Ninety-nine of a hundred took no longer.
+    /// The 99th percentile of the round-trip time, in microseconds.
     pub p99_us: u64,
-    /// Over so many.
+    /// The number of measurements.
     pub count: u32,
 }
 
-/// What would happen if some masters were lost at once.
+/// A forecast of the effect of losing some masters at the same time.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Forecast {
-    /// Masters that would be lost, by name.
+    /// The names of the masters that are assumed to be lost.
     pub lost: Vec<String>,
-    /// Masters that do not answer already, by name: they count as lost, before and after.
+    /// The names of the masters that are already unreachable. They count as lost in both `before`
+    /// and `after`.
     pub unreachable: Vec<String>,
-    /// How many vote.
+    /// The number of voters.
     pub voters: u32,
-    /// How many of them have to answer.
+    /// The number of voters needed for a quorum.
     pub majority: u32,
-    /// How it is.
+    /// The cluster's current condition.
     pub before: Outlook,
-    /// How it would be.
+    /// The cluster's predicted condition after the loss.
     pub after: Outlook,
-    /// Longest time without a write, in milliseconds, from and to; nothing if writes would not come
-    /// back.
+    /// The lower and upper estimate of the time for which writes would stall, in milliseconds. Null
+    /// if writes would not resume.
     pub write_gap_ms: Option<(u64, u64)>,
-    /// Minions that would have to attach elsewhere.
+    /// The number of minions that would have to connect to another master.
     pub minions_moved: u64,
-    /// What cannot be known, in words.
+    /// Human-readable notes on what the forecast could not determine.
     #[serde(default)]
     pub notes: Vec<String>,
 }
 
-/// A cluster with some of its masters.
+/// The availability of the cluster with a given set of reachable masters.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Outlook {
-    /// Whether a majority of the voters answers.
+    /// Whether a majority of the voters is reachable.
     pub quorum: bool,
-    /// How many more voters may be lost.
+    /// The number of additional voters that may fail without stopping writes.
     pub failure_tolerance: u32,
-    /// Who leads in the end, if that can be said.
+    /// The name of the master that would eventually be the leader, if that can be predicted.
     pub leader: Option<String>,
-    /// Every master that may lead, with what a write would take there.
+    /// The masters that could become the leader, each with its estimated commit latency.
     pub candidates: Vec<Candidate>,
 }
 
-/// A master that may lead.
+/// A master that could become the Raft leader, with its estimated commit latency.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Candidate {
-    /// Its name.
+    /// The master's name.
     pub name: String,
-    /// Its region.
+    /// The master's region.
     pub region: String,
-    /// Round trips of a commit, in microseconds, for a client next to it; the disks add their
-    /// syncs. Nothing if the latency to some voter it needs was never measured.
+    /// The network time of a commit for a client next to this master, in microseconds, excluding
+    /// disk syncs. Null if the latency to a required voter has never been measured.
     pub commit_us: Option<u64>,
 }

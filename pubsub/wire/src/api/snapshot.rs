@@ -1,33 +1,35 @@
-//! Backups.
+//! The API type for the status of scheduled backups.
 
 use crate::id::LogIndex;
 use crate::time::LogicalTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What the scheduled backups of a master came to.
+/// The status of a master's scheduled backups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupStatus {
-    /// Where to.
+    /// The directory that the backups are written to.
     pub dir: String,
-    /// The newest one that is whole.
+    /// The newest complete backup, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest: Option<String>,
-    /// Its point in the log, if this process wrote it.
+    /// The Raft log index of the newest backup. Absent unless the running master process wrote that
+    /// backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<LogIndex>,
-    /// The truth's time at that point, if this process wrote it.
+    /// The cluster time of the newest backup. Absent unless the running master process wrote that
+    /// backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<LogicalTime>,
-    /// Its length, in bytes.
+    /// The size of the newest backup, in bytes.
     pub bytes: u64,
-    /// How long ago it was finished, in seconds, by the files' times if an earlier process wrote
-    /// it.
+    /// The time since the newest backup was completed, in seconds. If an earlier process wrote the
+    /// backup, this is based on the file's timestamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_seconds: Option<u64>,
-    /// How many are kept in the directory.
+    /// The number of backups in the directory.
     pub kept: u64,
-    /// Why the last attempt failed, if it did.
+    /// The reason why the latest backup attempt failed, if it did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! API tokens: the body that makes one, and what comes back.
+//! The requests and responses for creating API tokens and identifying the caller.
 
 use crate::access::{CallPattern, Grant, Role, TokenId, TokenRecord};
 use crate::crypto::PublicKey;
@@ -6,37 +6,38 @@ use crate::time::LogicalTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The body of a request for an API token.
+/// A request to create an API token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
-    /// Its name, which stands in the audit log; no two tokens have the same.
+    /// The unique name of the token, which appears in the audit log.
     pub name: String,
-    /// What it may, in general.
+    /// The token's general level of access.
     pub role: Role,
-    /// Of an operator: globs of the functions that it may run.
+    /// For an operator, globs of the functions that it may run.
     #[serde(default)]
     pub functions: Vec<String>,
-    /// Of an operator: functions that it may run with certain arguments only.
+    /// For an operator, the functions that it may run only with certain arguments.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub calls: Vec<CallPattern>,
-    /// Of an operator: globs of the minions that it may reach and read about. Of a viewer: of those
-    /// that it may read about; none for all.
+    /// Globs of minion ids. An operator may run jobs on and read data of the matching minions only.
+    /// A viewer may read data of the matching minions, or of all minions if the list is empty.
     #[serde(default)]
     pub targets: Vec<String>,
-    /// Of an operator: where it may push, as `files/base` or `pillar/dev-*`; with `+` first, also
-    /// by force.
+    /// For an operator, the environments that it may push to, such as `files/base` or
+    /// `pillar/dev-*`. A leading `+` also allows force pushes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub push: Vec<String>,
-    /// How long it is good for, in milliseconds; at most 366 days.
+    /// The lifetime of the token, in milliseconds. At most 366 days.
     pub ttl_ms: u64,
-    /// A token that the client has drawn itself: then it never travels, and a retry is harmless.
+    /// The public part of a token that the client generated itself. With this, the secret is never
+    /// transmitted, and the request is safe to retry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_token: Option<ClientToken>,
 }
 
 impl TokenRequest {
-    /// What it asks for.
+    /// Returns the permissions requested for the new token.
     pub fn grant(&self) -> Grant {
         Grant {
             role: self.role,
@@ -48,40 +49,43 @@ impl TokenRequest {
     }
 }
 
-/// What the truth has to know of a token whose secret stays where it was drawn.
+/// The public part of an API token that a client generated itself. The secret stays with the
+/// client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ClientToken {
-    /// Its first half.
+    /// The token's public id.
     pub id: TokenId,
-    /// Its public key ([`crate::access::ApiToken::public_key`]): 64 hexadecimal digits.
+    /// The public key derived from the token ([`crate::access::ApiToken::public_key`]), as 64
+    /// hexadecimal digits.
     pub public_key: PublicKey,
 }
 
-/// A token that was made.
+/// A newly created API token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NewToken {
-    /// What the truth holds of it.
+    /// The token's stored metadata.
     #[serde(flatten)]
     pub record: TokenRecord,
-    /// The whole of it, shown this once. Absent if the client brought it.
+    /// The complete token including its secret, shown only this once. Absent if the client
+    /// generated the token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
 }
 
-/// Who asks, as the answering master sees it.
+/// The identity and permissions of the API caller, as seen by the responding master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WhoAmI {
-    /// The name that stands in the audit log.
+    /// The caller's name, as it appears in the audit log.
     pub name: String,
-    /// What it may.
+    /// The caller's permissions.
     #[serde(flatten)]
     pub grant: Grant,
-    /// Which token it showed. Absent for a user of the master's machine and for the master's
-    /// bootstrap token.
+    /// The id of the token that the caller presented. Absent for a local user of the master's
+    /// machine and for the master's bootstrap token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<TokenId>,
-    /// When that token ends.
+    /// The cluster time at which the token expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<LogicalTime>,
 }

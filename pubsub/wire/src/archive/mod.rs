@@ -1,24 +1,30 @@
-//! The archive: one file that holds a whole truth, for `saltern snapshot` and
-//! `saltern-master restore`.
+//! The archive format: a backup of a cluster's whole replicated state in one file.
+//! `saltern snapshot` and `saltern-master restore` use it.
+//!
+//! An archive is a magic string followed by numbered sections:
 //!
 //! ```text
-//!   "saltern archive\n"                                                      16 bytes
-//!   section 0   head    what it is: cluster, generation, revision, members
-//!   section 1…  rows    rows of one table, in the order of their keys; tables in their order
-//!   last one    end     how many rows there are of each table; the seal of the master that wrote it
+//!   "saltern archive\n"  16 bytes
+//!   section 0    head    the cluster, its generation, the log index and the masters
+//!   section 1…   rows    rows of one table, in key order; the tables follow each other
+//!   last section end     the row count of each table, and the writing master's signature
 //!
-//!   a section   kind 1 · zeros 3 · number 8 · length 4 · CRC32C of these 4  │  body  │  sum 32
-//!   a sum       BLAKE3 of the sum before it, the header and the body; the first one follows the sum of the magic bytes
+//!   section  = header │ body │ checksum (32 bytes)
+//!   header   = kind (1) · zeros (3) · number (8) · body length (4) · CRC32C of these (4)
+//!   checksum = BLAKE3 of the previous checksum, the header and the body
 //! ```
 //!
-//! **Invariants.** Sums are chained: a section that was changed, left out, moved or taken from
-//! another archive is found at its place, and everything before it is known to be what was written.
-//! A file that was cut has no end. The seal is a master's signature over the last sum, and its
-//! certificate is the CA's: only a master of that cluster can have written the file. Neither side
-//! ever holds more than one section in memory.
+//! The checksums form a chain, which starts with the hash of the magic string. A section that was
+//! changed, left out, moved or taken from another archive is therefore detected at its position,
+//! and everything before it is known to be intact. A truncated file has no end section.
 //!
-//! **It refuses** to look inside rows: keys and values are the store's. What is sealed in the truth
-//! (the CA's key) is sealed here, too; everything else in the file is unencrypted.
+//! The end section holds the seal, which is a master's signature over the last checksum, and that
+//! master's certificate from the cluster's CA. So only a master of that cluster can have written
+//! the file. Neither the writer nor the reader holds more than one section in memory.
+//!
+//! This module does not interpret rows, whose keys and values belong to the store. Data that is
+//! encrypted in the replicated state (the CA's key) stays encrypted. Everything else in the file is
+//! unencrypted.
 
 mod read;
 mod write;
@@ -36,56 +42,59 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What an archive begins with.
+/// The magic string at the start of every archive.
 pub const MAGIC: [u8; 16] = *b"saltern archive\n";
 
-/// The format that this build writes, and the newest one that it reads.
+/// The version of the archive format that this build writes, and the newest that it reads.
 pub const FORMAT: u32 = 1;
 
-/// Bytes of a section's header.
+/// The length of a section's header, in bytes.
 pub const HEADER_BYTES: usize = 20;
 
-/// Bytes of a section's sum.
+/// The length of a section's checksum, in bytes.
 pub const SUM_BYTES: usize = 32;
 
-/// Rows are gathered to sections of about this many bytes: a wrong byte is named that exactly.
+/// The target size of a section of rows, in bytes. A corrupt byte can be located to within one
+/// section.
 pub const SECTION_BYTES: usize = 256 * 1024;
 
-/// Longest body of a section, in bytes: one section's worth and a row of the largest size behind
-/// it.
+/// The maximum length of a section's body, in bytes. It allows for a full section plus one more row
+/// of the largest size.
 pub const SECTION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Longest name of a table, in bytes.
+/// The maximum length of a table's name, in bytes.
 pub const TABLE_BYTES_MAX: usize = 64;
 
-/// A section of the head.
+/// The kind byte of the first section, which holds the [`ArchiveHead`].
 const KIND_HEAD: u8 = 1;
-/// A section of rows.
+/// The kind byte of a section that holds rows of one table.
 const KIND_ROWS: u8 = 2;
-/// The section at the end.
+/// The kind byte of the last section, which holds the [`ArchiveEnd`].
 const KIND_END: u8 = 3;
 
-/// What an archive is.
+/// The first section of an archive, which identifies the cluster and the point in its log that was
+/// backed up.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveHead {
-    /// [`FORMAT`] of the program that wrote it. Read before everything else, so that a newer one is
-    /// named as such.
+    /// The [`FORMAT`] of the program that wrote the archive. A reader checks it first, so that it
+    /// can report a newer format as such.
     pub format: u32,
-    /// The version of the program that wrote it.
+    /// The version of the program that wrote the archive.
     pub version: String,
-    /// Which cluster.
+    /// The id of the cluster that was backed up.
     pub cluster: ClusterId,
-    /// Its generation.
+    /// The cluster's generation, a number that rises with every restore or recovery.
     pub generation: u64,
-    /// The cluster's CA.
+    /// The public key of the cluster's CA.
     pub ca: PublicKey,
-    /// The point in the log: everything up to it is in here, and nothing behind it.
+    /// The log index of the backup. The archive reflects all entries up to this index and none
+    /// after it.
     pub revision: LogIndex,
-    /// The truth's time at that point.
+    /// The cluster's logical time at `revision`.
     pub time: LogicalTime,
-    /// The master that wrote it.
+    /// The master that wrote the archive.
     pub by: MasterId,
-    /// The masters of the master list.
+    /// The masters that were in the master list at that time.
     pub members: Vec<ArchiveMember>,
 }
 
@@ -93,29 +102,30 @@ impl Encoded for ArchiveHead {
     const KIND: u8 = 90;
 }
 
-/// A master of the cluster, when the archive was written.
+/// A master that belonged to the cluster when the archive was written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ArchiveMember {
-    /// Its number.
+    /// The master's numeric id.
     pub id: MasterId,
-    /// Its name.
+    /// The master's name.
     pub name: String,
-    /// Region label.
+    /// The master's region label.
     pub region: String,
-    /// Zone label.
+    /// The master's zone label.
     pub zone: String,
 }
 
-/// The last section.
+/// The last section of an archive, with totals and the signature of the master that wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveEnd {
-    /// How many rows there are, by table.
+    /// The number of rows in the archive, by table name.
     pub rows: BTreeMap<String, u64>,
-    /// What people count: accepted and pending keys, jobs, returns, mine values, and so on.
+    /// Totals to show to operators: accepted and pending keys, jobs, returns, mine values, and so
+    /// on.
     pub counts: BTreeMap<String, u64>,
-    /// Who vouches for all of it.
+    /// The writing master's signature, which covers the whole archive.
     pub seal: Signed<ArchiveSeal>,
-    /// Whose key that is.
+    /// The certificate of the key that signed `seal`, issued by the cluster's CA.
     pub certificate: Signed<Certificate>,
 }
 
@@ -123,17 +133,17 @@ impl Encoded for ArchiveEnd {
     const KIND: u8 = 91;
 }
 
-/// Says that an archive is what a master had.
+/// The statement that a master signs to vouch for the contents of an archive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveSeal {
-    /// Which cluster.
+    /// The id of the cluster that was backed up.
     pub cluster: ClusterId,
-    /// The sum of the last section before the end.
+    /// The checksum of the last section before the end section. It depends on all earlier sections.
     #[serde(with = "serde_bytes")]
     pub sum: [u8; SUM_BYTES],
-    /// As in [`ArchiveEnd::rows`].
+    /// The number of rows by table name, which must equal [`ArchiveEnd::rows`].
     pub rows: BTreeMap<String, u64>,
-    /// As in [`ArchiveEnd::counts`].
+    /// The totals for operators, which must equal [`ArchiveEnd::counts`].
     pub counts: BTreeMap<String, u64>,
 }
 
@@ -145,19 +155,19 @@ impl Statement for ArchiveSeal {
     const CONTEXT: &'static str = "saltern archive";
 }
 
-/// The sum that the first section follows.
+/// Returns the start of the checksum chain, which is the hash of [`MAGIC`].
 fn first_sum() -> [u8; SUM_BYTES] {
     *blake3::hash(&MAGIC).as_bytes()
 }
 
-/// The sum of a section.
-fn sum(before: &[u8; SUM_BYTES], header: &[u8; HEADER_BYTES], body: &[u8]) -> [u8; SUM_BYTES] {
+/// Computes a section's checksum from the previous section's checksum and its own header and body.
+fn sum(previous: &[u8; SUM_BYTES], header: &[u8; HEADER_BYTES], body: &[u8]) -> [u8; SUM_BYTES] {
     let mut hasher = blake3::Hasher::new();
-    hasher.update(before).update(header).update(body);
+    hasher.update(previous).update(header).update(body);
     *hasher.finalize().as_bytes()
 }
 
-/// A section's header.
+/// Encodes the header of section `number`, whose body is `len` bytes long.
 fn header(kind: u8, number: u64, len: u32) -> [u8; HEADER_BYTES] {
     let mut bytes = [0; HEADER_BYTES];
     bytes[0] = kind;

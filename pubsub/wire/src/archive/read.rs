@@ -1,4 +1,5 @@
-//! Reading an archive: bytes go in as they come, checked sections come out.
+//! Reads an archive incrementally. The caller pushes bytes in chunks of any size and gets back the
+//! sections whose checksums were verified.
 
 use super::{
     ArchiveEnd, ArchiveHead, FORMAT, HEADER_BYTES, KIND_END, KIND_HEAD, KIND_ROWS, MAGIC,
@@ -9,52 +10,54 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
-/// Why bytes are no archive that can be trusted. Says where it begins to be wrong; everything
-/// before is what was written.
+/// The reason why a file is not a trustworthy archive. If the error names a position, everything
+/// before that position is intact.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ArchiveError {
-    /// It does not begin as one.
+    /// The file does not begin with the magic string.
     #[error("this is no saltern archive: it does not begin with \"saltern archive\"")]
     Foreign,
-    /// It was written by a newer program.
+    /// The archive was written by a newer program, in a format that this build cannot read.
     #[error("the archive has format {found}, this program reads up to {FORMAT}: use a newer one")]
     Newer {
-        /// Its format.
+        /// The format version found in the archive.
         found: u32,
     },
-    /// A section is not what was written.
+    /// A section is corrupt or out of place.
     #[error("{place} is not what was written: {cause}")]
     Wrong {
-        /// Which section, and which bytes of the file.
+        /// The number of the section and its byte range in the file.
         place: Place,
-        /// What is wrong with it.
+        /// A description of the defect.
         cause: String,
     },
-    /// The file ends too early.
+    /// The file ends before its end section is complete.
     #[error("the archive was cut: it ends at byte {at} in {place}, and has no end section")]
     Cut {
-        /// Length of the file, in bytes.
+        /// The length of the file, in bytes.
         at: u64,
-        /// Where it ends.
+        /// The incomplete section in which the file ends.
         place: Place,
     },
-    /// Something follows the end.
+    /// Extra bytes follow the end section.
     #[error("the archive ends at byte {at}, and something follows it")]
     Behind {
-        /// Where it should end.
+        /// The offset in bytes at which the file should end.
         at: u64,
     },
-    /// The sums are right, but their signer is not a master of the cluster.
+    /// The checksums are correct, but the archive's signature does not prove that a master of the
+    /// cluster wrote it.
     #[error("the archive's seal does not verify: {0}")]
     Seal(String),
 }
 
-/// A section and its bytes in the file.
+/// The location of a section in an archive file, for error messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// Which section: 0 is the head.
+    /// The number of the section. The head is section 0.
     pub section: u64,
-    /// Its bytes in the file; the end is not known before its header was read.
+    /// The section's byte range in the file. Without a valid header, the range covers only the
+    /// bytes that were examined.
     pub bytes: Range<u64>,
 }
 
@@ -64,50 +67,56 @@ impl fmt::Display for Place {
     }
 }
 
-/// A section that was checked.
+/// A decoded section of an archive whose checksum was verified.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Part {
-    /// What it is. The first one.
+    /// The first section, which describes the archive.
     Head(Box<ArchiveHead>),
-    /// Rows of one table: keys and values.
+    /// A section with rows of one table.
     Rows {
-        /// The table.
+        /// The table's name.
         table: String,
-        /// Its rows.
+        /// The rows as (key, value) pairs, in key order.
         rows: Vec<(Vec<u8>, Vec<u8>)>,
     },
-    /// The end. The last one.
+    /// The last section, with the totals and the signature.
     End(Box<ArchiveEnd>),
 }
 
-/// What a whole archive is.
+/// A summary of an archive that was read completely and whose signature is valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verified {
-    /// What it is.
+    /// The first section, which describes the archive.
     pub head: ArchiveHead,
-    /// How many rows there are, by table; and what people count.
+    /// The last section, with the row count of each table and the totals for operators.
     pub end: ArchiveEnd,
-    /// Its length, in bytes.
+    /// The length of the archive, in bytes.
     pub bytes: u64,
-    /// How many sections it has.
+    /// The number of sections, including the head and the end.
     pub sections: u64,
-    /// The name of the master that wrote it, as its certificate says.
+    /// The name of the master that wrote the archive, taken from its certificate.
     pub written_by: String,
 }
 
-/// An archive on its way in. After an error nothing more is taken.
+/// An incremental reader that verifies an archive as its bytes arrive. After an error, every
+/// further call returns the same error.
 pub struct Reader {
-    /// What has come and is not a whole section yet.
+    /// Received bytes that do not form a complete section yet.
     buffer: Vec<u8>,
-    /// Where `buffer` begins in the file.
+    /// The offset in the file at which `buffer` begins.
     at: u64,
+    /// The number of the next section.
     number: u64,
+    /// Whether the magic string has been read.
     begun: bool,
+    /// The checksum of the previous section.
     before: [u8; SUM_BYTES],
     head: Option<ArchiveHead>,
+    /// The number of rows read so far, by table name.
     rows: BTreeMap<String, u64>,
-    /// The table of the last rows, for their order.
+    /// The table name and key of the last row, used to check the order of rows.
     last: Option<(String, Vec<u8>)>,
+    /// The end section, once it has been read, and the checksum that its seal must name.
     end: Option<(ArchiveEnd, [u8; SUM_BYTES])>,
     failed: Option<ArchiveError>,
 }
@@ -119,7 +128,7 @@ impl Default for Reader {
 }
 
 impl Reader {
-    /// Nothing has come yet.
+    /// Creates a reader that expects the start of an archive.
     pub fn new() -> Self {
         Self {
             buffer: Vec::new(),
@@ -135,7 +144,10 @@ impl Reader {
         }
     }
 
-    /// Takes bytes in and gives the sections that they complete.
+    /// Appends the next `bytes` of the file and returns the sections that they complete.
+    ///
+    /// Fails if the file is not an archive, has a newer format, has a corrupt section, or continues
+    /// after its end section. The signature is only checked by [`Self::finish`].
     pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<Part>, ArchiveError> {
         if let Some(failed) = &self.failed {
             return Err(failed.clone());
@@ -144,18 +156,21 @@ impl Reader {
         self.take().inspect_err(|error| self.failed = Some(error.clone()))
     }
 
+    /// Verifies and decodes all complete sections in the buffer, and removes them from it.
     fn take(&mut self) -> Result<Vec<Part>, ArchiveError> {
-        let mut parts = Vec::new();
+        let mut sections = Vec::new();
         let mut used = 0;
         if !self.begun {
-            let Some(magic) = self.buffer.get(..MAGIC.len()) else { return Ok(parts) };
+            let Some(magic) = self.buffer.get(..MAGIC.len()) else { return Ok(sections) };
             if magic != MAGIC {
                 return Err(ArchiveError::Foreign);
             }
-            (self.begun, used) = (true, MAGIC.len());
+            self.begun = true;
+            used = MAGIC.len();
         }
 
         loop {
+            // Nothing may follow the end section.
             if self.end.is_some() {
                 if used < self.buffer.len() {
                     return Err(ArchiveError::Behind { at: self.at + used as u64 });
@@ -163,78 +178,87 @@ impl Reader {
                 break;
             }
 
+            // Stop at the first incomplete section. Its bytes stay in the buffer.
             let rest = self.buffer.get(used..).unwrap_or_default();
-            let Some((head, rest)) = rest.split_first_chunk::<HEADER_BYTES>() else { break };
-            let from = self.at + used as u64;
-            let (kind, len) = self.read_header(head, from)?;
-            let whole = HEADER_BYTES + len + SUM_BYTES;
+            let Some((header_bytes, rest)) = rest.split_first_chunk::<HEADER_BYTES>() else {
+                break;
+            };
+            let start = self.at + used as u64;
+            let (kind, len) = self.read_header(header_bytes, start)?;
+            let section_len = HEADER_BYTES + len + SUM_BYTES;
             let Some(body) = rest.get(..len) else { break };
+            let Some(stored_checksum) = rest.get(len..len + SUM_BYTES) else { break };
 
-            let Some(found) = rest.get(len..len + SUM_BYTES) else { break };
-            let place = Place { section: self.number, bytes: from..from + whole as u64 };
-            let expected = sum(&self.before, head, body);
-            if expected != found {
+            // Verify the checksum before decoding the body.
+            let location = Place { section: self.number, bytes: start..start + section_len as u64 };
+            let expected = sum(&self.before, header_bytes, body);
+            if expected != stored_checksum {
                 return Err(ArchiveError::Wrong {
-                    place,
+                    place: location,
                     cause: "its checksum does not fit".into(),
                 });
             }
 
             let body = body.to_vec();
-            parts.push(self.section(kind, &body, &place)?);
-            used += whole;
+            sections.push(self.section(kind, &body, &location)?);
+            used += section_len;
             self.number += 1;
             self.before = expected;
         }
 
         self.buffer.drain(..used);
         self.at += used as u64;
-        Ok(parts)
+        Ok(sections)
     }
 
-    /// Kind and length that a header says.
+    /// Verifies the header that begins at file offset `from`, and returns the section's kind and
+    /// body length.
     fn read_header(
         &self,
         bytes: &[u8; HEADER_BYTES],
         from: u64,
     ) -> Result<(u8, usize), ArchiveError> {
-        let wrong = |cause: &str| {
+        let corrupt = |cause: &str| {
             let place = Place { section: self.number, bytes: from..from + HEADER_BYTES as u64 };
             Err(ArchiveError::Wrong { place, cause: cause.into() })
         };
         let [kind, .., l0, l1, l2, l3, _, _, _, _] = *bytes;
         let len = u32::from_be_bytes([l0, l1, l2, l3]);
         if header(kind, self.number, len) != *bytes {
-            return wrong("its header does not fit its checksum, or is that of another section");
+            return corrupt("its header does not fit its checksum, or is that of another section");
         }
         if len as usize > SECTION_BYTES_MAX {
-            return wrong("it is longer than a section may be");
+            return corrupt("it is longer than a section may be");
         }
         Ok((kind, len as usize))
     }
 
+    /// Decodes the body of a section, and checks that a section of this kind is allowed at this
+    /// point.
     fn section(&mut self, kind: u8, body: &[u8], place: &Place) -> Result<Part, ArchiveError> {
-        let wrong = |cause: String| ArchiveError::Wrong { place: place.clone(), cause };
+        let corrupt = |cause: String| ArchiveError::Wrong { place: place.clone(), cause };
         match (kind, &self.head) {
             (KIND_HEAD, None) => {
                 let head: ArchiveHead =
-                    crate::decode(body).map_err(|error| newer(&error, wrong))?;
+                    crate::decode(body).map_err(|error| newer(&error, corrupt))?;
                 if head.format > FORMAT {
                     return Err(ArchiveError::Newer { found: head.format });
                 }
+
                 self.head = Some(head.clone());
                 Ok(Part::Head(Box::new(head)))
             }
             (KIND_ROWS, Some(_)) => {
                 let (table, rows) =
-                    parse_rows(body).ok_or_else(|| wrong("its rows do not parse".into()))?;
-                self.count(&table, &rows).map_err(wrong)?;
+                    parse_rows(body).ok_or_else(|| corrupt("its rows do not parse".into()))?;
+                self.count(&table, &rows).map_err(corrupt)?;
                 Ok(Part::Rows { table, rows })
             }
             (KIND_END, Some(_)) => {
-                let end: ArchiveEnd = crate::decode(body).map_err(|error| newer(&error, wrong))?;
+                let end: ArchiveEnd =
+                    crate::decode(body).map_err(|error| newer(&error, corrupt))?;
                 if end.rows != self.rows {
-                    return Err(wrong(format!(
+                    return Err(corrupt(format!(
                         "it counts the rows {:?}, there are {:?}",
                         end.rows, self.rows
                     )));
@@ -243,18 +267,19 @@ impl Reader {
                 self.end = Some((end.clone(), self.before));
                 Ok(Part::End(Box::new(end)))
             }
-            (kind, _) => Err(wrong(format!("a section of kind {kind} has no place there"))),
+            (kind, _) => Err(corrupt(format!("a section of kind {kind} has no place there"))),
         }
     }
 
-    /// Rows come once, in the order of their keys.
+    /// Adds `rows` to the row count of `table`. Fails unless the keys are strictly ascending and
+    /// all rows of the table are contiguous.
     fn count(&mut self, table: &str, rows: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String> {
         for (key, _) in rows {
-            let follows = match &self.last {
-                Some((last, before)) if last == table => before < key,
+            let in_order = match &self.last {
+                Some((last_table, last_key)) if last_table == table => last_key < key,
                 Some(_) | None => !self.rows.contains_key(table),
             };
-            if !follows {
+            if !in_order {
                 return Err(format!("a row of the table {table} is not in order"));
             }
 
@@ -264,8 +289,11 @@ impl Reader {
         Ok(())
     }
 
-    /// The bytes have ended. Gives what the archive is if it is whole and a master of its cluster
-    /// vouches for it.
+    /// Completes reading after the last byte, verifies the signature, and returns a summary of the
+    /// archive.
+    ///
+    /// Fails with the error of an earlier [`Self::push`], with `NotAnArchive` or `Truncated` if the
+    /// file is incomplete, or with `Seal` unless a master of the archive's cluster signed it.
     pub fn finish(self) -> Result<Verified, ArchiveError> {
         if let Some(failed) = self.failed {
             return Err(failed);
@@ -281,26 +309,30 @@ impl Reader {
             });
         };
 
-        let refuse = |cause: String| ArchiveError::Seal(cause);
+        // The CA must have certified the master that the head names as the writer.
+        let seal_error = |reason: String| ArchiveError::Seal(reason);
         let certificate = end
             .certificate
             .verify(&head.ca)
-            .map_err(|error| refuse(format!("certificate: {error}")))?;
+            .map_err(|error| seal_error(format!("certificate: {error}")))?;
 
         if (certificate.cluster, certificate.master) != (head.cluster, head.by) {
-            return Err(refuse(format!(
+            return Err(seal_error(format!(
                 "master {} of cluster {} signed",
                 certificate.master, certificate.cluster
             )));
         }
 
-        let seal =
-            end.seal.verify(&certificate.public_key).map_err(|error| refuse(error.to_string()))?;
+        // That master must have signed exactly the contents that were read.
+        let seal = end
+            .seal
+            .verify(&certificate.public_key)
+            .map_err(|error| seal_error(error.to_string()))?;
         if (seal.cluster, seal.sum) != (head.cluster, sum)
             || seal.rows != end.rows
             || seal.counts != end.counts
         {
-            return Err(refuse("it was made for another archive".into()));
+            return Err(seal_error("it was made for another archive".into()));
         }
 
         let written_by = certificate.name.clone();
@@ -308,20 +340,22 @@ impl Reader {
     }
 }
 
-/// A record of a newer build is named as such.
-fn newer(error: &CodecError, wrong: impl Fn(String) -> ArchiveError) -> ArchiveError {
+/// Converts a decoding error. A record from a newer build becomes `Newer`, and `corrupt` builds the
+/// error for every other case.
+fn newer(error: &CodecError, corrupt: impl Fn(String) -> ArchiveError) -> ArchiveError {
     match error {
         CodecError::Newer { found, .. } => ArchiveError::Newer { found: u32::from(*found) },
         CodecError::Short
         | CodecError::Kind { .. }
         | CodecError::Body { .. }
-        | CodecError::Large { .. } => wrong(error.to_string()),
+        | CodecError::Large { .. } => corrupt(error.to_string()),
     }
 }
 
-/// A table's name and its rows.
+/// A table's name and its rows, as (key, value) pairs.
 type Rows = (String, Vec<(Vec<u8>, Vec<u8>)>);
 
+/// Parses the body of a section of rows. Returns `None` if the body is malformed or has no rows.
 fn parse_rows(body: &[u8]) -> Option<Rows> {
     let (len, rest) = body.split_first()?;
     let (name, mut rest) = rest.split_at_checked(usize::from(*len))?;
@@ -331,14 +365,16 @@ fn parse_rows(body: &[u8]) -> Option<Rows> {
 
     let mut rows = Vec::new();
     while !rest.is_empty() {
-        let (key, behind) = field(rest)?;
-        let (value, behind) = field(behind)?;
+        let (key, remaining) = field(rest)?;
+        let (value, remaining) = field(remaining)?;
         rows.push((key.to_vec(), value.to_vec()));
-        rest = behind;
+        rest = remaining;
     }
     (!rows.is_empty()).then(|| (name.to_owned(), rows))
 }
 
+/// Splits off a field that is prefixed with its 4-byte length. Returns the field and the remaining
+/// bytes, or `None` if `bytes` is too short.
 fn field(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = bytes.split_first_chunk::<4>()?;
     rest.split_at_checked(usize::try_from(u32::from_be_bytes(*len)).ok()?)

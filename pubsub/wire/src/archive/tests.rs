@@ -1,5 +1,5 @@
-//! An archive is read as it was written, however its bytes are cut, and every change of it is found
-//! where it is.
+//! Tests that an archive reads back as it was written, in chunks of any size, and that any
+//! corruption is detected at the right position.
 
 use super::*;
 use crate::crypto::Identity;
@@ -27,6 +27,8 @@ fn head() -> ArchiveHead {
     }
 }
 
+/// Returns the certificate of master 2. Its key is `identity(2)`, and the CA's key is
+/// `identity(1)`.
 fn certificate() -> Signed<Certificate> {
     let public_key = identity(2).public_key();
     let certificate = Certificate {
@@ -39,7 +41,8 @@ fn certificate() -> Signed<Certificate> {
     Signed::new(&certificate, &identity(1))
 }
 
-/// An archive, and its sections' lengths.
+/// Builds a signed archive. Each entry of `rows` gives a table name, a number of rows and the
+/// length of each value in bytes.
 fn archive(rows: &[(&'static str, usize, usize)]) -> Vec<u8> {
     let (mut writer, mut bytes) = Writer::new(&head());
     for (table, count, len) in rows {
@@ -53,15 +56,18 @@ fn archive(rows: &[(&'static str, usize, usize)]) -> Vec<u8> {
     bytes
 }
 
+/// Builds an archive of four sections: the head, three rows of `keys`, two rows of `jobs`, and the
+/// end.
 fn small() -> Vec<u8> {
     archive(&[("keys", 3, 10), ("jobs", 2, 5)])
 }
 
-fn read(bytes: &[u8], piece: usize) -> Result<(Vec<Part>, Verified), ArchiveError> {
+/// Reads and verifies an archive, pushing `chunk_len` bytes at a time.
+fn read(bytes: &[u8], chunk_len: usize) -> Result<(Vec<Part>, Verified), ArchiveError> {
     let mut reader = Reader::new();
     let mut parts = Vec::new();
-    for piece in bytes.chunks(piece) {
-        parts.extend(reader.push(piece)?);
+    for chunk in bytes.chunks(chunk_len) {
+        parts.extend(reader.push(chunk)?);
     }
     Ok((parts, reader.finish()?))
 }
@@ -69,7 +75,8 @@ fn read(bytes: &[u8], piece: usize) -> Result<(Vec<Part>, Verified), ArchiveErro
 #[test]
 fn it_is_read_as_it_was_written_however_it_is_cut() {
     let bytes = small();
-    let (whole, verified) = read(&bytes, bytes.len()).expect("whole");
+    let (sections, verified) = read(&bytes, bytes.len()).expect("whole");
+
     assert_eq!(
         (verified.bytes, verified.sections, verified.written_by.as_str()),
         (bytes.len() as u64, 4, "m2")
@@ -77,17 +84,22 @@ fn it_is_read_as_it_was_written_however_it_is_cut() {
     assert_eq!(verified.head, head());
     assert_eq!(verified.end.rows, BTreeMap::from([("jobs".into(), 2), ("keys".into(), 3)]));
     let [Part::Head(_), Part::Rows { table, rows }, Part::Rows { .. }, Part::End(_)] =
-        whole.as_slice()
+        sections.as_slice()
     else {
-        panic!("{whole:?}")
+        panic!("{sections:?}")
     };
 
     assert_eq!(
         (table.as_str(), rows.len(), rows[1].0.as_slice()),
         ("keys", 3, 1usize.to_be_bytes().as_slice())
     );
-    for piece in 1..80 {
-        assert_eq!(read(&bytes, piece).expect("the same").0, whole, "in pieces of {piece}");
+
+    for chunk_len in 1..80 {
+        assert_eq!(
+            read(&bytes, chunk_len).expect("the same").0,
+            sections,
+            "in pieces of {chunk_len}"
+        );
     }
 }
 
@@ -97,22 +109,22 @@ fn rows_are_gathered_to_sections_of_bounded_size() {
     let (parts, verified) = read(&bytes, 64 * 1024).expect("whole");
     assert!(verified.sections > 8, "{} sections", verified.sections);
 
-    let most = parts
+    let max_rows_per_section = parts
         .iter()
         .map(|part| if let Part::Rows { rows, .. } = part { rows.len() } else { 0 })
         .max();
-    assert_eq!(most, Some(3));
+    assert_eq!(max_rows_per_section, Some(3));
 }
 
 #[test]
 fn every_flipped_bit_is_found_and_nothing_before_it_is_doubted() {
     let bytes = small();
     for bit in 0..bytes.len() * 8 {
-        let mut bent = bytes.clone();
-        bent[bit / 8] ^= 1 << (bit % 8);
+        let mut corrupted = bytes.clone();
+        corrupted[bit / 8] ^= 1 << (bit % 8);
 
         let at = (bit / 8) as u64;
-        match read(&bent, bytes.len()) {
+        match read(&corrupted, bytes.len()) {
             Err(ArchiveError::Foreign) => assert!(at < 16),
             Err(ArchiveError::Wrong { place, .. }) => {
                 assert!(place.bytes.contains(&at), "byte {at}: {place}")
@@ -140,14 +152,18 @@ fn a_cut_and_a_longer_file_are_told_apart() {
 #[test]
 fn a_section_that_was_left_out_or_moved_is_found() {
     let bytes = small();
-    let section = |from: usize| {
+
+    // Find the byte ranges of the first three sections from the lengths in their headers.
+    let section_range = |from: usize| {
         let len =
             u32::from_be_bytes(bytes[from + 12..from + 16].try_into().expect("four")) as usize;
         from..from + HEADER_BYTES + len + SUM_BYTES
     };
-    let first = section(16);
-    let second = section(first.end);
-    let third = section(second.end);
+    let first = section_range(16);
+    let second = section_range(first.end);
+    let third = section_range(second.end);
+
+    // Drop the second section in one copy, and swap it with the third in another.
     let without = [&bytes[..second.start], &bytes[second.end..]].concat();
 
     let swapped = [
@@ -158,8 +174,8 @@ fn a_section_that_was_left_out_or_moved_is_found() {
     ]
     .concat();
 
-    for bent in [without, swapped] {
-        let Err(ArchiveError::Wrong { place, .. }) = read(&bent, 50) else {
+    for corrupted in [without, swapped] {
+        let Err(ArchiveError::Wrong { place, .. }) = read(&corrupted, 50) else {
             panic!("it was taken")
         };
         assert_eq!(place.section, 1);
@@ -168,7 +184,8 @@ fn a_section_that_was_left_out_or_moved_is_found() {
 
 #[test]
 fn only_a_master_of_the_cluster_can_have_written_it() {
-    let forged =
+    // The arguments are key seeds. The valid ones are 1 for the CA and 2 for the signer.
+    let read_signed_by =
         |ca: u8, signer: u8| {
             let (writer, mut bytes) =
                 Writer::new(&ArchiveHead { ca: identity(ca).public_key(), ..head() });
@@ -178,10 +195,11 @@ fn only_a_master_of_the_cluster_can_have_written_it() {
             read(&bytes, 99).map(drop)
         };
 
-    assert_eq!(forged(1, 2), Ok(()));
-    assert!(matches!(forged(1, 9), Err(ArchiveError::Seal(_))), "another key signed");
-    assert!(matches!(forged(9, 2), Err(ArchiveError::Seal(_))), "another CA");
+    assert_eq!(read_signed_by(1, 2), Ok(()));
+    assert!(matches!(read_signed_by(1, 9), Err(ArchiveError::Seal(_))), "another key signed");
+    assert!(matches!(read_signed_by(9, 2), Err(ArchiveError::Seal(_))), "another CA");
 
+    // Master 2 signs an archive whose head names master 3.
     let (writer, mut bytes) = Writer::new(&ArchiveHead { by: MasterId(3), ..head() });
     bytes.extend(
         writer.finish(BTreeMap::new(), certificate(), |seal| Signed::new(seal, &identity(2))),
@@ -214,15 +232,15 @@ fn fuzz_archive() {
 
     crate::fuzz!("archive", |bytes: &[u8]| {
         let mut reader = Reader::new();
-        let mut taken = 0;
-        for piece in bytes.chunks(1000) {
-            match reader.push(piece) {
-                Ok(parts) => taken += parts.len(),
+        let mut section_count = 0;
+        for chunk in bytes.chunks(1000) {
+            match reader.push(chunk) {
+                Ok(parts) => section_count += parts.len(),
                 Err(_) => return false,
             }
         }
-        let whole = reader.finish().is_ok();
-        assert!(!whole || taken >= 2, "an archive has a head and an end");
-        whole
+        let is_valid = reader.finish().is_ok();
+        assert!(!is_valid || section_count >= 2, "an archive has a head and an end");
+        is_valid
     });
 }

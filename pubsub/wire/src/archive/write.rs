@@ -1,4 +1,5 @@
-//! Writing an archive: rows go in one by one, sections come out as they get full.
+//! Writes an archive incrementally. The caller adds rows one by one and gets back each section when
+//! it is full.
 
 use super::{
     ArchiveEnd, ArchiveHead, ArchiveSeal, KIND_END, KIND_HEAD, KIND_ROWS, MAGIC, SECTION_BYTES,
@@ -10,19 +11,25 @@ use crate::id::ClusterId;
 use crate::master::Certificate;
 use std::collections::BTreeMap;
 
-/// An archive on its way out.
+/// An incremental writer of an archive. It does no I/O, but returns the bytes for the caller to
+/// store.
 pub struct Writer {
     cluster: ClusterId,
+    /// The number of the next section.
     number: u64,
+    /// The checksum of the previous section.
     before: [u8; SUM_BYTES],
     /// The table of the rows in `body`.
     table: &'static str,
+    /// The body of the section that is being filled.
     body: Vec<u8>,
+    /// The number of rows added so far, by table name.
     rows: BTreeMap<String, u64>,
 }
 
 impl Writer {
-    /// Begins an archive; the bytes are its beginning.
+    /// Starts an archive. Returns the writer and the first bytes of the file, which are the magic
+    /// string and the head section.
     pub fn new(head: &ArchiveHead) -> (Self, Vec<u8>) {
         let cluster = head.cluster;
         let before = first_sum();
@@ -33,11 +40,15 @@ impl Writer {
         (writer, bytes)
     }
 
-    /// Adds a row; gives a section if one got full. All rows of a table come together.
+    /// Adds a row. Returns the bytes of the previous section if this row starts a new one.
+    ///
+    /// The caller must add all rows of a table together, in ascending key order.
     pub fn row(&mut self, table: &'static str, key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
         let full =
             self.body.len() >= SECTION_BYTES || (self.table != table && !self.body.is_empty());
         let section = full.then(|| self.flush());
+
+        // The body of a section begins with the table's name.
         if self.body.is_empty() {
             self.table = table;
             self.body.push(cast::saturating::<u8>(table.len()));
@@ -53,7 +64,10 @@ impl Writer {
         section
     }
 
-    /// Ends the archive: `sign` signs the seal. The bytes are the rest of it.
+    /// Completes the archive and returns its remaining bytes.
+    ///
+    /// `counts` are the totals to show to operators. `sign` must sign the seal with the key that
+    /// `certificate` names.
     pub fn finish(
         mut self,
         counts: BTreeMap<String, u64>,
@@ -74,11 +88,13 @@ impl Writer {
         bytes
     }
 
+    /// Returns the buffered rows as an encoded section, and empties the buffer.
     fn flush(&mut self) -> Vec<u8> {
         let body = std::mem::take(&mut self.body);
         self.section(KIND_ROWS, &body)
     }
 
+    /// Wraps `body` in a header and a checksum, and advances the checksum chain.
     fn section(&mut self, kind: u8, body: &[u8]) -> Vec<u8> {
         let header = header(kind, self.number, cast::saturating::<u32>(body.len()));
         let sum = sum(&self.before, &header, body);

@@ -47,8 +47,9 @@ pub enum Flag {
     /// call.
     AllowedInShadowWithTest,
 
-    /// The arguments can run any command, so the caller also needs a grant of all of `cmd.run`.
-    /// States can do so through `unless`, and so can the configuration of git.
+    /// The function's arguments can run any command, so the caller also needs unrestricted
+    /// permission for `cmd.run`. For example, states can run commands through `unless`, and git can
+    /// through its configuration.
     RunsCode,
 
     /// The same as [`Flag::RunsCode`], but only for a call that gives the named parameter. Examples
@@ -60,7 +61,7 @@ pub enum Flag {
     /// a plain word counts as code, as with [`Flag::RunsCode`].
     SetsGrain,
 
-    /// A call from a template has `python_shell=False`, unless the template says otherwise.
+    /// A call from a template has `python_shell=False`, unless the template sets that argument.
     NoShellInTemplates,
 
     /// The function may read the state tree or the pillar, so its job names their revisions.

@@ -6,12 +6,12 @@
 //! allows it. `ops/docs/reference/functions.md` is generated from the rows.
 //!
 //! A job may also name a function that has no row: one from the tree's own Python modules, or one
-//! that only stock Salt has. Such a function has no flags, so it never counts as harmless. Where
-//! the cautious answer is "yes" instead, this module has a function that gives it:
-//! [`needs_revisions`], [`sets_grain`] and [`syncs_grains`].
+//! that only stock Salt has. Such a function has no flags, so it never counts as harmless. For some
+//! properties it is safer to assume that the function has them. Use [`needs_revisions`],
+//! [`sets_grain`] and [`syncs_grains`] to test for those.
 //!
-//! **Invariant.** The catalog is constant. The state machine uses the parameters to check a token's
-//! argument patterns, so every replica must find the same ones.
+//! The catalog must be constant. The state machine uses the parameters to check a token's argument
+//! patterns, so every replica must find the same ones.
 
 mod flag;
 pub mod notation;
@@ -25,10 +25,11 @@ pub use parameter::{
     ANY_TEXT, ANYTHING, Form, Parameter, by_name, by_position, text, usage, value,
 };
 
-/// The functions of stock Salt that set a grain and have no row, because only the bridge runs them.
+/// The functions of stock Salt that set a grain but have no row in the catalog, because only the
+/// Python bridge runs them.
 const BRIDGED_GRAIN_SETTERS: [&str; 3] = ["grains.append", "grains.set", "grains.setvals"];
 
-/// The row of one execution function.
+/// A row of the catalog, which describes one built-in execution function.
 #[derive(Debug)]
 pub struct Entry {
     /// The name, as `module.function`.
@@ -71,51 +72,56 @@ impl Entry {
     }
 }
 
-/// Returns all rows, grouped by module.
+/// Returns the catalog rows of all built-in functions, grouped by module.
 pub fn all() -> impl Iterator<Item = &'static Entry> {
     rows::BY_MODULE.iter().copied().flatten()
 }
 
-/// Returns the row of `function`, or `None` if the function is not built in.
+/// Returns the catalog row of `function`, or `None` if the function is not built in.
 pub fn find(function: &str) -> Option<&'static Entry> {
     all().find(|entry| entry.name == function)
 }
 
-/// Returns the parameters of `function`, or `None` if the function has no row.
+/// Returns the parameters of `function`, or `None` if the function is not built in.
 pub fn parameters_of(function: &str) -> Option<&'static [Parameter]> {
     find(function).map(|entry| entry.parameters)
 }
 
-/// Returns the runner of `function`, or `None` if the function has no row.
+/// Returns the part of the minion that runs `function`, or `None` if the function is not built in.
 pub fn runner_of(function: &str) -> Option<Runner> {
     find(function).map(|entry| entry.runner)
 }
 
-/// Returns whether `function` has a row with `flag`. A function without a row has no flags.
+/// Returns whether the catalog gives `flag` to `function`. A function that is not built in has no
+/// flags.
 pub fn has(function: &str, flag: Flag) -> bool {
     find(function).is_some_and(|entry| entry.has(flag))
 }
 
-/// Returns whether `function` belongs to Salt's execution module `state`, with or without a row.
+/// Returns whether `function` belongs to Salt's execution module `state`, even if it is not built
+/// in.
 pub fn is_in_state_module(function: &str) -> bool {
     function.starts_with("state.")
 }
 
-/// Returns whether a job of `function` names revisions of files and pillar, whatever its arguments.
+/// Returns whether every job of `function` must name the revisions (git commits) of the files and
+/// the pillar that it runs against.
 ///
-/// This is true of every function without a row, because it may come from the state tree itself.
+/// This is true of every function that is not built in, because it may come from the state tree
+/// itself.
 pub fn needs_revisions(function: &str) -> bool {
     find(function).is_none_or(|entry| entry.has(Flag::NeedsRevisions))
 }
 
-/// Returns whether `function` sets a grain. This includes the setters that only the bridge runs.
+/// Returns whether `function` sets a grain. This includes the setters that only the Python bridge
+/// runs.
 pub fn sets_grain(function: &str) -> bool {
     has(function, Flag::SetsGrain) || BRIDGED_GRAIN_SETTERS.contains(&function)
 }
 
-/// Returns whether the minion evaluates the tree's `_grains` before it runs `function`.
+/// Returns whether the minion evaluates the state tree's `_grains` before it runs `function`.
 ///
-/// Of the functions without a row, this is true of those in the module `state`.
+/// Of the functions that are not built in, this is true of those in the module `state`.
 pub fn syncs_grains(function: &str) -> bool {
     match find(function) {
         Some(entry) => entry.has(Flag::SyncsGrains),

@@ -1,44 +1,49 @@
-//! Parameters written as in Python, and read while compiling.
+//! A compile-time parser for parameter lists that are written like a Python signature.
 
 use super::{Form, Parameter, text};
 
-/// The parameters of `"path, mode=None, recurse=False, env: any=None, *args, **kwargs"`, as a
-/// `&'static [Parameter]`.
+/// Parses a Python-style parameter list into a `&'static [Parameter]` at compile time. An example
+/// is `"path, mode=None, recurse=False, env: any=None, *args, **kwargs"`.
 ///
-/// A parameter takes text, unless it is marked `: any`, is `**kwargs`, or has a truth value or a
-/// number as its default.
+/// A parameter takes text, unless it is marked `: any`, is `**kwargs`, or has a boolean or a number
+/// as its default.
 #[macro_export]
 macro_rules! parameters {
     ($list:expr) => {
-        &const { $crate::catalog::notation::parse::<{ $crate::catalog::notation::count($list) }>($list) }
+        &const {
+            $crate::catalog::notation::parse::<{ $crate::catalog::notation::count($list) }>($list)
+        }
     };
 }
 
-/// How many parameters `list` has.
+/// Returns the number of parameters in the comma-separated `list`.
 pub const fn count(mut list: &str) -> usize {
     let mut count = 0;
     while !list.is_empty() {
-        (count, list) = (count + 1, cut(list, b',').1);
+        count += 1;
+        list = cut(list, b',').1;
     }
     count
 }
 
-/// The first `N` parameters of `list`.
+/// Parses the first `N` parameters of the comma-separated `list`.
 pub const fn parse<const N: usize>(mut list: &'static str) -> [Parameter; N] {
     let mut parameters = [text(""); N];
     let mut at = 0;
     while at < N {
         let (first, rest) = cut(list, b',');
         parameters[at] = parameter(first);
-        (at, list) = (at + 1, rest);
+        at += 1;
+        list = rest;
     }
     parameters
 }
 
-const fn parameter(written: &'static str) -> Parameter {
-    let (declared, default) = cut(written, b'=');
-    let (name, mark) = cut(declared, b':');
-    let takes_text = mark.is_empty()
+/// Parses one parameter, such as `path`, `env: any=None` or `*args`.
+const fn parameter(source: &'static str) -> Parameter {
+    let (declared, default) = cut(source, b'=');
+    let (name, annotation) = cut(declared, b':');
+    let takes_text = annotation.is_empty()
         && !matches!(default.as_bytes(), b"True" | b"False" | [b'0'..=b'9' | b'-', ..]);
     match name.as_bytes() {
         [b'*', b'*', ..] => {
@@ -50,13 +55,14 @@ const fn parameter(written: &'static str) -> Parameter {
     }
 }
 
-/// What stands before and behind the first `sign` outside of single quotes, trimmed.
-const fn cut(text: &str, sign: u8) -> (&str, &str) {
+/// Splits `text` at the first `separator` outside of single quotes, and trims both parts. The
+/// second part is empty if there is no separator.
+const fn cut(text: &str, separator: u8) -> (&str, &str) {
     let bytes = text.as_bytes();
     let mut at = 0;
     let mut quoted = false;
     while at < bytes.len() {
-        if bytes[at] == sign && !quoted {
+        if bytes[at] == separator && !quoted {
             return (text.split_at(at).0.trim_ascii(), text.split_at(at + 1).1.trim_ascii());
         }
         quoted ^= bytes[at] == b'\'';

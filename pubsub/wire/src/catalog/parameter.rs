@@ -1,58 +1,59 @@
-//! The parameters of a function, in Salt's names and order.
+//! The parameters of a function, with Salt's names and in Salt's order.
 //!
-//! Masters use them to split typed words into arguments, and minions to bind the arguments.
+//! Masters use them to parse the arguments that a user typed, and minions use them to bind the
+//! arguments.
 
 use std::fmt;
 
-/// The parameters of a function that takes any arguments. They also stand in for the unknown
+/// The parameters of a function that takes any arguments. They are also used for the unknown
 /// parameters of a function that is not in the catalog.
 pub const ANYTHING: &[Parameter] = &[value("args").rest(), value("kwargs").keywords()];
 
-/// The parameters of a function that takes any arguments and keeps every word as text.
+/// The parameters of a function that takes any arguments and passes each of them on as text.
 pub const ANY_TEXT: &[Parameter] = &[text("args").rest(), text("kwargs").keywords()];
 
 /// One parameter of a function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Parameter {
-    /// Its name.
+    /// The parameter's name, without the `*` or `**` of a variadic parameter.
     pub name: &'static str,
-    /// How it is given.
+    /// The way in which a caller passes the argument.
     pub form: Form,
-    /// Whether a typed word is passed as it is; if not, it may be read as a number, truth value,
-    /// list or mapping.
+    /// Whether an argument that a user typed stays a string. Otherwise it may be parsed as a
+    /// number, boolean, list or mapping.
     pub takes_text: bool,
 }
 
-/// How a parameter is given.
+/// The kind of a parameter, as in a Python signature: required, optional, `*args` or `**kwargs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// It has to be, by position or by name.
+    /// The argument must be given, by position or by name.
     Required,
-    /// It may be; the text is what the usage shows as its default.
+    /// The argument may be omitted. The string is the default that the usage text shows.
     Optional(&'static str),
-    /// It takes all further positional arguments.
+    /// The parameter takes all remaining positional arguments, like `*args`.
     Rest,
-    /// It takes all further keyword arguments.
+    /// The parameter takes all remaining keyword arguments, like `**kwargs`.
     Keywords,
 }
 
-/// A required parameter that takes text.
+/// Creates a required parameter whose argument stays a string.
 pub const fn text(name: &'static str) -> Parameter {
     Parameter { name, form: Form::Required, takes_text: true }
 }
 
-/// A required parameter that takes any value.
+/// Creates a required parameter that takes a value of any type.
 pub const fn value(name: &'static str) -> Parameter {
     Parameter { takes_text: false, ..text(name) }
 }
 
 impl Parameter {
-    /// Makes it optional.
+    /// Makes the parameter optional. The usage text shows `default` as its default value.
     pub const fn or(self, default: &'static str) -> Self {
         Self { form: Form::Optional(default), ..self }
     }
 
-    /// Whether it takes one argument, by position or by its name.
+    /// Returns whether the parameter takes exactly one argument, unlike `*args` and `**kwargs`.
     pub fn is_single(&self) -> bool {
         matches!(self.form, Form::Required | Form::Optional(_))
     }
@@ -69,7 +70,7 @@ impl Parameter {
 }
 
 impl fmt::Display for Parameter {
-    /// As in a Python signature.
+    /// Formats the parameter as in a Python signature.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.name;
         match self.form {
@@ -87,13 +88,15 @@ pub fn usage(function: &str, parameters: &[Parameter]) -> String {
     format!("{function}({})", parameters.join(", "))
 }
 
-/// The parameter that takes the positional argument number `position`, from 0.
+/// Returns the parameter that takes the positional argument at the zero-based `position`, or `None`
+/// if the function takes fewer arguments.
 pub fn by_position(parameters: &[Parameter], position: usize) -> Option<&Parameter> {
     let single = parameters.iter().take_while(|parameter| parameter.is_single()).nth(position);
     single.or_else(|| parameters.iter().find(|parameter| parameter.form == Form::Rest))
 }
 
-/// The parameter that takes the keyword argument `name`.
+/// Returns the parameter that takes the keyword argument `name`, falling back to `**kwargs`.
+/// Returns `None` if there is neither.
 pub fn by_name<'a>(parameters: &'a [Parameter], name: &str) -> Option<&'a Parameter> {
     let single =
         parameters.iter().find(|parameter| parameter.is_single() && parameter.name == name);

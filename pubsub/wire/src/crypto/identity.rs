@@ -1,7 +1,7 @@
-//! ed25519 identities, and values that carry a signature.
+//! Ed25519 keys, and values that carry a signature.
 //!
-//! Every signature covers a context string (what sort of statement this is) before the statement,
-//! so that bytes signed as one thing never verify as another.
+//! Every signature covers a context string as well as the message. The context names the kind of
+//! statement, so bytes that were signed as one kind never verify as another.
 
 use crate::cast;
 use crate::codec::{CodecError, Encoded, decode, encode};
@@ -15,32 +15,33 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 use std::str::FromStr;
 
-/// The secret half of an identity. Wiped from memory when dropped.
+/// An ed25519 private key. It is wiped from memory when dropped.
 #[derive(Clone)]
 pub struct Identity(SigningKey);
 
 impl Identity {
-    /// From 32 secret bytes, which the caller drew from its entropy or read from its key file.
+    /// Creates the key from 32 secret bytes, which are either freshly random or read from a key
+    /// file.
     pub fn from_seed(seed: [u8; 32]) -> Self {
         Self(SigningKey::from_bytes(&seed))
     }
 
-    /// The 32 secret bytes, for the key file.
+    /// Returns the 32 secret bytes, to be stored in a key file.
     pub fn seed(&self) -> zeroize::Zeroizing<[u8; 32]> {
         zeroize::Zeroizing::new(self.0.to_bytes())
     }
 
-    /// The public half.
+    /// Returns the matching public key.
     pub fn public_key(&self) -> PublicKey {
         PublicKey(self.0.verifying_key().to_bytes())
     }
 
-    /// Signs `message` as a statement of sort `context`.
+    /// Signs `message` together with `context`, which names the kind of statement.
     pub fn sign(&self, context: &str, message: &[u8]) -> Signature {
         self.sign_message(&framed(context, message))
     }
 
-    /// Signs what [`Signed::message`] gave, which says itself what sort of statement it is.
+    /// Signs bytes that already include their context string, as returned by [`Signed::message`].
     pub fn sign_message(&self, message: &[u8]) -> Signature {
         Signature(self.0.sign(message).to_bytes())
     }
@@ -52,7 +53,8 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// `len(context) ‖ context ‖ message`: injective, so no two pairs share their bytes.
+/// Returns the bytes to sign: `len(context) ‖ context ‖ message`. The length prefix ensures that no
+/// two (context, message) pairs give the same bytes.
 fn framed(context: &str, message: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1 + context.len() + message.len());
     bytes.push(cast::saturating::<u8>(context.len()));
@@ -61,19 +63,22 @@ fn framed(context: &str, message: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The public half of an identity.
+/// An ed25519 public key, written as 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
 #[schemars(with = "String", extend("pattern" = "^[0-9a-f]{64}$"))]
 pub struct PublicKey(pub [u8; 32]);
 
 impl PublicKey {
-    /// What people compare: SHA-256 of the key.
+    /// Returns the SHA-256 hash of the key, which operators compare to recognize it.
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint(Sha256::digest(self.0).into())
     }
 
-    /// Checks that this key signed `message` as a statement of sort `context`; weak keys and
-    /// malleable signatures fail.
+    /// Checks that this key signed `message` together with `context`, which names the kind of
+    /// statement.
+    ///
+    /// Fails with `InvalidKey` if this key is not a point of the curve, and with `Forged` if the
+    /// signature does not match. Weak keys and malleable signatures are rejected too.
     pub fn verify(
         &self,
         context: &str,
@@ -81,6 +86,8 @@ impl PublicKey {
         signature: &Signature,
     ) -> Result<(), SignatureError> {
         let framed = framed(context, message);
+
+        // A simulated swarm caches successful checks. Without that cache, `digest` is `None`.
         let digest = memo::digest_of(&self.0, &framed, &signature.0);
         if digest.is_some_and(|digest| memo::is_known(&digest)) {
             return Ok(());
@@ -89,6 +96,7 @@ impl PublicKey {
         let key = VerifyingKey::from_bytes(&self.0).map_err(|_| SignatureError::Key)?;
         let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
         key.verify_strict(&framed, &signature).map_err(|_| SignatureError::Forged)?;
+
         if let Some(digest) = digest {
             memo::note(digest);
         }
@@ -96,7 +104,8 @@ impl PublicKey {
     }
 }
 
-/// Declares serde, Display and FromStr of a fixed-size value as hexadecimal text.
+/// Implements `Display`, `Debug`, `FromStr` and serde for a newtype around a byte array. Text
+/// formats use hexadecimal digits, and binary formats use the raw bytes.
 macro_rules! hex_bytes {
     ($name:ident, $len:literal) => {
         impl fmt::Display for $name {
@@ -104,11 +113,13 @@ macro_rules! hex_bytes {
                 f.pad(&hex::encode(self.0))
             }
         }
+
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 fmt::Display::fmt(self, f)
             }
         }
+
         impl FromStr for $name {
             type Err = HexError;
             fn from_str(text: &str) -> Result<Self, HexError> {
@@ -120,6 +131,7 @@ macro_rules! hex_bytes {
                 Ok(Self(bytes))
             }
         }
+
         impl Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 if serializer.is_human_readable() {
@@ -129,6 +141,7 @@ macro_rules! hex_bytes {
                 }
             }
         }
+
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                 if deserializer.is_human_readable() {
@@ -144,17 +157,19 @@ macro_rules! hex_bytes {
     };
 }
 
-/// Why a text is not a key, fingerprint or signature.
+/// The error for a string that is not a key, fingerprint or signature in hexadecimal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not {digits} hexadecimal digits")]
 pub struct HexError {
+    /// The first 80 characters of the rejected string.
     text: String,
+    /// The expected number of hexadecimal digits.
     digits: usize,
 }
 
 hex_bytes!(PublicKey, 32);
 
-/// SHA-256 of a public key, 64 hexadecimal digits.
+/// The SHA-256 hash of a public key, written as 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
 #[schemars(with = "String", extend("pattern" = "^[0-9a-f]{64}$"))]
 pub struct Fingerprint(pub [u8; 32]);
@@ -166,28 +181,29 @@ hex_bytes!(Fingerprint, 32);
 pub struct Signature(pub [u8; 64]);
 hex_bytes!(Signature, 64);
 
-/// Why a signed value is refused.
+/// The reason why a signed value failed verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SignatureError {
     /// The signer's key is not a point of the curve.
     #[error("the signer's public key is not an ed25519 key")]
     Key,
-    /// The signature does not fit the key and the bytes.
+    /// The signature does not match the key and the signed bytes.
     #[error("the signature does not verify")]
     Forged,
-    /// The signed bytes are not the wanted value.
+    /// The signed bytes do not decode as the expected type.
     #[error(transparent)]
     Codec(#[from] CodecError),
 }
 
-/// A sort of statement that is signed.
+/// A type whose values can be signed.
 pub trait Statement: Encoded {
-    /// Names the sort; part of what is signed. Unique in this crate.
+    /// The context string that is signed along with every value, so that the signature is valid
+    /// only for this type. It must be unique in this crate.
     const CONTEXT: &'static str;
 }
 
-/// A value as it travels: bytes and an unchecked signature. There is no way to the value but
-/// [`Signed::verify`].
+/// An encoded value with a signature that has not been checked yet. [`Signed::verify`] checks the
+/// signature and returns the value.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(bound = "")]
 pub struct Signed<T> {
@@ -219,55 +235,63 @@ impl<T> fmt::Debug for Signed<T> {
 }
 
 impl<T> Signed<T> {
-    /// Length of what is signed, in bytes.
+    /// Returns the length of the encoded value in bytes, without the signature.
     pub fn encoded_len(&self) -> usize {
         self.body.len()
     }
 }
 
 impl<T: Statement> Signed<T> {
-    /// Signs `value`.
+    /// Encodes `value` and signs it with `identity`.
     pub fn new(value: &T, identity: &Identity) -> Self {
         let body = encode(value);
         let signature = identity.sign(T::CONTEXT, &body);
         Self { body, signature, of: PhantomData }
     }
 
-    /// The exact bytes to sign for `value`, with a key that is not an [`Identity`].
+    /// Returns the exact bytes that a signature of `value` covers. Use this to sign with a key that
+    /// is not an [`Identity`], such as a threshold key.
     pub fn message(value: &T) -> Vec<u8> {
         framed(T::CONTEXT, &encode(value))
     }
 
-    /// `value` with a signature over [`Signed::message`] that was made elsewhere; the receiver
-    /// verifies it.
+    /// Combines `value` with a signature that was made elsewhere over [`Signed::message`]. The
+    /// signature is not checked here, because the receiver verifies it.
     pub fn with(value: &T, signature: Signature) -> Self {
         Self { body: encode(value), signature, of: PhantomData }
     }
 
-    /// Checks the signature against `signer` and then decodes.
+    /// Checks the signature against the key `signer`, and then decodes the value.
+    ///
+    /// Fails if `signer` is not a valid key, the signature does not match, or the bytes do not
+    /// decode as a `T`.
     pub fn verify(&self, signer: &PublicKey) -> Result<Verified<T>, SignatureError> {
         signer.verify(T::CONTEXT, &self.body, &self.signature)?;
         Ok(Verified { value: decode(&self.body)?, signed: self.clone() })
     }
 
-    /// Decodes without checking, for places where the log vouches for the bytes or where the value
-    /// names its own signer, which is then looked up and given to [`Signed::verify`].
+    /// Decodes the value without checking the signature.
+    ///
+    /// Use this only if the bytes come from the replicated log and are therefore trusted, or to
+    /// find out which key to pass to [`Signed::verify`] when the value names its own signer.
+    ///
+    /// Fails if the bytes do not decode as a `T`.
     pub fn peek(&self) -> Result<T, CodecError> {
         decode(&self.body)
     }
 
-    /// Length of the signed bytes.
+    /// Returns the length of the encoded value in bytes, without the signature.
     pub fn len(&self) -> usize {
         self.body.len()
     }
 
-    /// Whether there are no bytes at all, which never verifies.
+    /// Returns whether the encoded value has no bytes. Such a value never verifies.
     pub fn is_empty(&self) -> bool {
         self.body.is_empty()
     }
 }
 
-/// A value whose signature was checked. Made by [`Signed::verify`] only.
+/// A value whose signature was checked. Only [`Signed::verify`] creates it.
 #[derive(Debug, Clone)]
 pub struct Verified<T> {
     value: T,
@@ -275,12 +299,12 @@ pub struct Verified<T> {
 }
 
 impl<T> Verified<T> {
-    /// The signed form, to pass on.
+    /// Returns the value in its signed form, so that it can be forwarded.
     pub fn signed(&self) -> &Signed<T> {
         &self.signed
     }
 
-    /// The value.
+    /// Returns the value and discards the signature.
     pub fn into_inner(self) -> T {
         self.value
     }
@@ -315,10 +339,10 @@ mod tests {
         assert_eq!(signed.verify(&mallory.public_key()).err(), Some(SignatureError::Forged));
 
         for at in 0..signed.body.len() {
-            let mut bent = signed.clone();
-            bent.body[at] ^= 1;
+            let mut corrupted = signed.clone();
+            corrupted.body[at] ^= 1;
             assert_eq!(
-                bent.verify(&alice.public_key()).err(),
+                corrupted.verify(&alice.public_key()).err(),
                 Some(SignatureError::Forged),
                 "byte {at}"
             );
@@ -328,12 +352,11 @@ mod tests {
     #[test]
     fn bytes_that_are_no_key_verify_nothing() {
         let signature = Identity::from_seed([1; 32]).sign("a", b"b");
-        let refusals =
-            (0..=u8::MAX).map(|byte| PublicKey([byte; 32]).verify("a", b"b", &signature));
-        let refusals: Vec<_> =
-            refusals.map(|verified| verified.expect_err("a forged signature")).collect();
+        let errors = (0..=u8::MAX).map(|byte| PublicKey([byte; 32]).verify("a", b"b", &signature));
+        let errors: Vec<_> =
+            errors.map(|verified| verified.expect_err("a forged signature")).collect();
         assert!(
-            refusals.contains(&SignatureError::Key),
+            errors.contains(&SignatureError::Key),
             "half of all texts of 32 bytes are no point of the curve"
         );
     }

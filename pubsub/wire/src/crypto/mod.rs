@@ -1,9 +1,10 @@
 //! Signatures and encryption.
 //!
-//! [`identity`] signs, [`seal`] encrypts secrets at rest;
-//! [`threshold`] has several masters sign with one key that none of them holds.
-//! Keys are arguments, nonces are counters or come from the caller's entropy; nothing here draws a
-//! random number.
+//! [`identity`] makes and verifies signatures, and [`seal`] encrypts secrets at rest. [`threshold`]
+//! lets several masters sign with one key that none of them holds.
+//!
+//! This module never generates random numbers. Callers pass in the keys, and nonces are either
+//! counters or come from the caller's entropy.
 
 pub mod identity;
 pub mod seal;

@@ -1,12 +1,13 @@
-//! Secrets at rest: sealed before they are proposed, so that the log, snapshots and backups hold
-//! ciphertext only.
+//! Encryption of secrets at rest. A master seals (encrypts) a secret before it proposes it to Raft,
+//! so the log, snapshots and backups hold only ciphertext. The layout is, with sizes in bytes:
 //!
 //! ```text
 //!   sealed = version 1 · nonce 12 · AES-256-GCM body … tag 16
 //! ```
 //!
-//! The key is HKDF-SHA256 of the state secret for one context (`"cluster ca"`, `"pillar"` …); the
-//! context is associated data as well, so that a secret of one sort never opens as another.
+//! Each kind of secret has a context string, such as `"cluster ca"` or `"pillar"`. The encryption
+//! key is derived from the cluster's state secret and the context with HKDF-SHA256. The context is
+//! also the associated data, so a secret of one kind never decrypts as another.
 
 use aes_gcm::aead::{Aead, KeyInit, Payload};
 use aes_gcm::{Aes256Gcm, Nonce};
@@ -15,29 +16,29 @@ use sha2::Sha256;
 use std::fmt;
 use zeroize::Zeroizing;
 
-/// First byte of every sealed secret.
+/// The format version, which is the first byte of every sealed secret.
 const VERSION: u8 = 1;
 
-/// Bytes in front of the sealed body.
+/// The number of bytes before the ciphertext: the version and the nonce.
 const PREFIX_BYTES: usize = 1 + 12;
 
-/// Seals and opens secrets under the cluster's state secret. The secret is wiped from memory when
-/// dropped.
+/// A cipher for secrets at rest, keyed by the cluster's state secret, which all masters share. The
+/// state secret is wiped from memory when this is dropped.
 #[derive(Clone)]
 pub struct Sealer {
     secret: Zeroizing<[u8; 32]>,
 }
 
-/// Why a sealed secret does not open.
+/// The reason why a sealed secret cannot be decrypted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnsealError {
-    /// Too short to hold a nonce and a tag.
+    /// The input is too short to hold a nonce and an authentication tag.
     #[error("a sealed secret has at least 29 bytes, this one has {len}")]
     Short {
-        /// Length found, in bytes.
+        /// The length of the input, in bytes.
         len: usize,
     },
-    /// Sealed by a newer build.
+    /// The secret was sealed by a newer build, in an unknown format.
     #[error(
         "the secret was sealed in format {found}, this build knows format {VERSION}: \
          upgrade this machine"
@@ -46,30 +47,35 @@ pub enum UnsealError {
         /// The version byte that was read.
         found: u8,
     },
-    /// Another state secret, another context, or changed bytes.
+    /// Decryption failed, because the secret was sealed under another state secret or context, or
+    /// because its bytes changed.
     #[error(
         "the secret does not open as {context:?}: it was sealed under another state secret, \
          or its bytes changed"
     )]
     Sealed {
-        /// What it was opened as.
+        /// The context with which decryption was attempted.
         context: &'static str,
     },
 }
 
 impl Sealer {
-    /// Seals under `state_secret`, the 32 random bytes that `saltern-master init` drew.
+    /// Creates a sealer from `state_secret`, the 32 random bytes that `saltern-master init`
+    /// generated.
     pub fn new(state_secret: [u8; 32]) -> Self {
         Self { secret: Zeroizing::new(state_secret) }
     }
 
-    /// Seals `plaintext` as a secret of sort `context`. `nonce` is 12 fresh random bytes from the
-    /// caller's entropy; using one twice in the same context gives the secrets away.
+    /// Encrypts `plaintext` under `context`, which names the kind of secret.
+    ///
+    /// `nonce` must be 12 fresh random bytes. Using a nonce twice in the same context reveals the
+    /// secrets.
     pub fn seal(&self, context: &'static str, plaintext: &[u8], nonce: [u8; 12]) -> Vec<u8> {
         let payload = Payload { msg: plaintext, aad: context.as_bytes() };
         #[expect(clippy::expect_used, reason = "AES-GCM refuses only plain texts above 64 GiB")]
         let body =
             self.cipher(context).encrypt(&Nonce::from(nonce), payload).expect("a secret is short");
+
         let mut sealed = Vec::with_capacity(PREFIX_BYTES + body.len());
         sealed.push(VERSION);
         sealed.extend_from_slice(&nonce);
@@ -77,7 +83,10 @@ impl Sealer {
         sealed
     }
 
-    /// Opens what [`Sealer::seal`] made under the same context.
+    /// Decrypts a secret that [`Sealer::seal`] encrypted under the same `context`.
+    ///
+    /// Fails if `sealed` is too short, has an unknown format version, was sealed under another
+    /// state secret or context, or was modified.
     pub fn open(
         &self,
         context: &'static str,
@@ -102,7 +111,7 @@ impl Sealer {
             .map_err(|_| UnsealError::Sealed { context })
     }
 
-    /// The cipher for one context.
+    /// Derives the key for `context` from the state secret, and returns a cipher with that key.
     fn cipher(&self, context: &'static str) -> Aes256Gcm {
         let mut key = Zeroizing::new([0; 32]);
         #[expect(
@@ -146,9 +155,9 @@ mod tests {
         let sealer = Sealer::new([1; 32]);
         let sealed = sealer.seal("x", b"secret", [3; 12]);
         for at in 0..sealed.len() {
-            let mut bent = sealed.clone();
-            bent[at] ^= 1;
-            assert!(sealer.open("x", &bent).is_err(), "byte {at}");
+            let mut corrupted = sealed.clone();
+            corrupted[at] ^= 1;
+            assert!(sealer.open("x", &corrupted).is_err(), "byte {at}");
             assert!(sealer.open("x", &sealed[..at]).is_err(), "cut at {at}");
         }
 

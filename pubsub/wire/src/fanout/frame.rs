@@ -1,13 +1,16 @@
-//! Fan-out frames: sealed with the master's fan-out key, signed with its identity.
+//! Encryption of fan-out frames, the messages that a master broadcasts to all its minions. Each
+//! frame is encrypted with the master's fan-out key and signed with its identity key. Sizes are in
+//! bytes:
 //!
 //! ```text
-//!   frame = version 1 · master 8 · epoch 4 · stream 4 · counter 8 · AES-256-GCM body … tag 16 · signature 64
-//!           └──────── header, 25 bytes, associated data ────────┘
+//!   frame  = header 25 · AES-256-GCM body … tag 16 · signature 64
+//!   header = version 1 · master 8 · epoch 4 · stream 4 · counter 8
 //! ```
 //!
-//! Numbers are big endian; nonce = stream ‖ counter. The key proves membership and nothing more,
-//! because every accepted minion holds it: the signature, over everything before it, is what proves
-//! the sender and is checked first.
+//! Numbers are big-endian. The nonce is `stream ‖ counter`, and the header is the associated data.
+//!
+//! Every accepted minion holds the fan-out key, so successful decryption does not prove who sent a
+//! frame. Only the signature does. It covers everything before it and is checked first.
 
 use crate::codec::{CodecError, decode, encode};
 use crate::crypto::identity::{Identity, PublicKey, Signature};
@@ -20,33 +23,34 @@ use bytes::Bytes;
 use std::fmt;
 use std::time::Duration;
 
-/// The first byte of every frame.
+/// The format version, which is the first byte of every frame.
 const VERSION: u8 = 1;
 
-/// What a frame's signature stands for.
+/// The context string of a frame's signature, which makes it invalid for any other purpose.
 const CONTEXT: &str = "saltern fanout frame";
 
-/// Length of the header, in bytes.
+/// The length of a frame's header, in bytes.
 pub const FRAME_HEADER_BYTES: usize = 1 + 8 + 4 + 4 + 8;
 
-/// Length of a signature, in bytes.
+/// The length of an ed25519 signature, in bytes.
 const SIGNATURE_BYTES: usize = 64;
 
-/// Length of the tag of AES-GCM, in bytes.
+/// The length of the AES-GCM authentication tag, in bytes.
 const TAG_BYTES: usize = 16;
 
-/// Frames sealed under one key: the bound of NIST SP 800-38D, section 8.3, for one key, kept
-/// although counters never repeat.
+/// The maximum number of frames that one key may encrypt. This is the limit of NIST SP 800-38D,
+/// section 8.3. It is enforced even though counter nonces never repeat.
 pub const FRAMES_PER_KEY_MAX: u64 = 1 << 32;
 
-/// How long frames of the previous key are still accepted. Session and fan-out are two connections,
-/// so the new key and the last frames of the old one may overtake each other.
+/// The time for which a minion still accepts frames under the previous fan-out key. Keys arrive on
+/// the session and frames on another connection, so the new key can overtake the last frames of the
+/// old one.
 const PREVIOUS_KEY_ACCEPTED: Duration = Duration::from_secs(30);
 
-/// Why a frame was not sealed.
+/// The reason why a broadcast could not be encrypted into a frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
-    /// The key has sealed as many frames as one key may.
+    /// The key has already encrypted [`FRAMES_PER_KEY_MAX`] frames and must be replaced.
     #[error("the fan-out key of epoch {epoch} is used up after {FRAMES_PER_KEY_MAX} frames: rekey")]
     Exhausted {
         /// The key's epoch.
@@ -55,28 +59,31 @@ pub enum SealError {
     /// The frame would be too long to send.
     #[error("the frame would have {len} bytes, the limit is {max}")]
     Large {
-        /// Length it would have, in bytes.
+        /// The length that the frame would have, in bytes.
         len: usize,
         /// The limit, in bytes.
         max: usize,
     },
 }
 
-/// The clear part of a frame. Nothing in it is to be believed before the signature was checked.
+/// The unencrypted header of a fan-out frame. Its fields are untrusted until the frame's signature
+/// has been checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameHeader {
-    /// Who says it sent the frame.
+    /// The master that claims to have sent the frame.
     pub master: MasterId,
-    /// Under which of its keys.
+    /// The epoch (number) of the fan-out key that encrypted the frame.
     pub epoch: u32,
-    /// Which boot of it.
+    /// The random number that the master chose when it started.
     pub stream: u32,
-    /// Rises with every frame of a key.
+    /// The frame's sequence number under this key.
     pub counter: u64,
 }
 
 impl FrameHeader {
-    /// Reads the header of a whole frame, checking its length and version only.
+    /// Parses the header of a complete frame, without checking the signature.
+    ///
+    /// Fails if the frame is too short, is too long or has an unknown version.
     pub fn parse(frame: &[u8]) -> Result<Self, OpenError> {
         let len = frame.len();
         if len > FANOUT_FRAME_BYTES_MAX {
@@ -103,7 +110,7 @@ impl FrameHeader {
         })
     }
 
-    /// The header's bytes.
+    /// Encodes the header.
     fn to_bytes(self) -> [u8; FRAME_HEADER_BYTES] {
         let mut bytes = [VERSION; FRAME_HEADER_BYTES];
         bytes[1..9].copy_from_slice(&self.master.0.to_be_bytes());
@@ -113,7 +120,7 @@ impl FrameHeader {
         bytes
     }
 
-    /// stream ‖ counter.
+    /// Returns the frame's AES-GCM nonce, which is `stream ‖ counter`.
     fn nonce(self) -> [u8; 12] {
         let mut nonce = [0; 12];
         nonce[..4].copy_from_slice(&self.stream.to_be_bytes());
@@ -122,33 +129,38 @@ impl FrameHeader {
     }
 }
 
-/// The sending side of one fan-out key. Owned by one task: two sealers of one key would repeat a
-/// nonce.
+/// The master's side of the fan-out, which encrypts and signs frames under one key. There must be
+/// only one sealer per key, because two would repeat a nonce.
 pub struct FrameSealer {
     key: FanoutKey,
     cipher: Aes256Gcm,
     identity: Identity,
+    /// The counter of the next frame.
     counter: u64,
 }
 
 impl FrameSealer {
-    /// Seals under `key`, from counter 0, signing as `identity`, the master's own.
+    /// Creates a sealer that encrypts with `key` and signs with `identity`, the master's private
+    /// key. The frame counter starts at 0.
     pub fn new(key: FanoutKey, identity: Identity) -> Self {
         let cipher = Aes256Gcm::new(&key.key.into());
         Self { key, cipher, identity, counter: 0 }
     }
 
-    /// The key, to hand to sessions.
+    /// Returns the fan-out key, which the master sends to each minion through its session.
     pub fn key(&self) -> &FanoutKey {
         &self.key
     }
 
-    /// Frames sealed so far.
+    /// Returns the number of frames sealed so far.
     pub fn sealed(&self) -> u64 {
         self.counter
     }
 
-    /// Seals and signs one frame.
+    /// Encrypts and signs `broadcast`, and returns the frame to publish.
+    ///
+    /// Fails with `Exhausted` if the key has reached its limit of frames, and with `TooLarge` if
+    /// the frame would exceed the size limit.
     pub fn seal(&mut self, broadcast: &Broadcast) -> Result<Bytes, SealError> {
         if self.counter >= FRAMES_PER_KEY_MAX {
             return Err(SealError::Exhausted { epoch: self.key.epoch });
@@ -166,15 +178,18 @@ impl FrameSealer {
             stream: self.key.stream,
             counter: self.counter,
         };
-
         self.counter += 1;
-        let prefix = header.to_bytes();
-        let payload = Payload { msg: &plaintext, aad: &prefix };
+
+        // Encrypt the body. The header stays readable, but is authenticated.
+        let header_bytes = header.to_bytes();
+        let payload = Payload { msg: &plaintext, aad: &header_bytes };
         #[expect(clippy::expect_used, reason = "AES-GCM refuses only plain texts above 64 GiB")]
         let body =
             self.cipher.encrypt(&Nonce::from(header.nonce()), payload).expect("a frame is short");
+
+        // Append a signature over the header and the encrypted body.
         let mut frame = Vec::with_capacity(len);
-        frame.extend_from_slice(&prefix);
+        frame.extend_from_slice(&header_bytes);
         frame.extend_from_slice(&body);
         let signature = self.identity.sign(CONTEXT, &frame);
         frame.extend_from_slice(&signature.0);
@@ -188,25 +203,25 @@ impl fmt::Debug for FrameSealer {
     }
 }
 
-/// Why a frame was not opened. Each is counted by the caller; none says anything about the next
-/// frame.
+/// The reason why a minion rejected a fan-out frame. The caller counts these errors. A rejected
+/// frame has no effect on the next one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// Too short to hold a header, a tag and a signature.
+    /// The frame is too short to hold a header, a tag and a signature.
     #[error("a frame has at least 105 bytes, this one has {len}")]
     Short {
-        /// Length found, in bytes.
+        /// The length of the frame, in bytes.
         len: usize,
     },
-    /// Longer than any frame.
+    /// The frame exceeds the size limit.
     #[error("the frame has {len} bytes, the limit is {max}")]
     Large {
-        /// Length found, in bytes.
+        /// The length of the frame, in bytes.
         len: usize,
         /// The limit, in bytes.
         max: usize,
     },
-    /// Made by a newer build.
+    /// The frame has an unknown format version, so a newer build made it.
     #[error(
         "the frame has version {found}, this build knows version {VERSION}: upgrade this machine"
     )]
@@ -214,30 +229,30 @@ pub enum OpenError {
         /// The version byte that was read.
         found: u8,
     },
-    /// Sent by another master than the one subscribed to.
+    /// The frame names a different master than the one that the minion subscribed to.
     #[error("the frame names master {found}, this is the fan-out of master {expected}")]
     WrongMaster {
-        /// The master in the header.
+        /// The master named in the frame's header.
         found: MasterId,
-        /// The master subscribed to.
+        /// The master that the minion subscribed to.
         expected: MasterId,
     },
-    /// The signature is not the master's.
+    /// The frame's signature was not made by the master.
     #[error("the frame's signature is not that of master {master}")]
     Forged {
         /// The master that should have signed.
         master: MasterId,
     },
-    /// Signed by the master, but under a key that is not here: not yet (`epoch > newest`), or no
-    /// longer.
+    /// The master signed the frame, but the minion does not have its key. The key has either not
+    /// arrived yet (`epoch > newest`) or has expired.
     #[error("the frame is of epoch {epoch} and the newest key here is of epoch {newest}")]
     UnknownEpoch {
         /// The frame's epoch.
         epoch: u32,
-        /// The newest epoch that this opener holds.
+        /// The epoch of the newest key that the minion has.
         newest: u32,
     },
-    /// Seen already, or older than one that was seen.
+    /// The frame was already received, or is older than a frame that was.
     #[error("frame {counter} was already passed, frame {expected} is the next")]
     Replayed {
         /// The frame's counter.
@@ -245,21 +260,22 @@ pub enum OpenError {
         /// The lowest counter that is still accepted.
         expected: u64,
     },
-    /// The body does not decrypt.
+    /// The frame's body does not decrypt under the key of its epoch.
     #[error("the frame does not decrypt under the key of epoch {epoch}")]
     Sealed {
         /// The frame's epoch.
         epoch: u32,
     },
-    /// The body is not a broadcast.
+    /// The decrypted body does not decode as a [`Broadcast`].
     #[error(transparent)]
     Codec(#[from] CodecError),
 }
 
-/// One key and how far its frames have come.
+/// A fan-out key on the receiving side, with the counter that protects against replays.
 struct Generation {
     key: FanoutKey,
     cipher: Aes256Gcm,
+    /// The lowest frame counter that is still accepted.
     next: u64,
 }
 
@@ -269,46 +285,56 @@ impl Generation {
         Self { key, cipher, next: 0 }
     }
 
+    /// Returns whether `header` names this key.
     fn fits(&self, header: &FrameHeader) -> bool {
         self.key.epoch == header.epoch && self.key.stream == header.stream
     }
 }
 
-/// The receiving side of one master's fan-out: current and previous key, and protection against
-/// replays. Pure: `now` is the caller's monotonic clock.
+/// The minion's side of one master's fan-out, which verifies and decrypts frames and rejects
+/// replays. It holds the current and the previous key. It reads no clock, so the caller passes its
+/// monotonic time as `now`.
 pub struct FrameOpener {
+    /// The master's identity key, which verifies the signatures.
     public_key: PublicKey,
     current: Generation,
+    /// The previous key, and the time at which it expires.
     previous: Option<(Generation, Duration)>,
 }
 
 impl FrameOpener {
-    /// Opens frames of the master whose identity is `public_key` under `key`, which came through a
-    /// session with it.
+    /// Creates an opener for the frames of the master with the identity `public_key`. `key` is the
+    /// fan-out key that the master sent through its session.
     pub fn new(public_key: PublicKey, key: FanoutKey) -> Self {
         Self { public_key, current: Generation::new(key), previous: None }
     }
 
-    /// The master whose frames are opened.
+    /// Returns the master whose frames this opener accepts.
     pub fn master(&self) -> MasterId {
         self.current.key.master
     }
 
-    /// Takes a new key from the session. The one before is accepted for another 30 s. A key that is
-    /// not newer, or of another master, changes nothing.
+    /// Switches to a new fan-out key from the master. The previous key is accepted for another 30
+    /// s.
+    ///
+    /// Ignores a key of another master, and a key whose epoch is not newer unless the master has
+    /// restarted.
     pub fn rekey(&mut self, key: FanoutKey, now: Duration) {
-        let boot_changed = key.stream != self.current.key.stream;
+        let master_restarted = key.stream != self.current.key.stream;
         if key.master != self.current.key.master
-            || (!boot_changed && key.epoch <= self.current.key.epoch)
+            || (!master_restarted && key.epoch <= self.current.key.epoch)
         {
             return;
         }
 
-        let before = std::mem::replace(&mut self.current, Generation::new(key));
-        self.previous = Some((before, now + PREVIOUS_KEY_ACCEPTED));
+        let previous = std::mem::replace(&mut self.current, Generation::new(key));
+        self.previous = Some((previous, now + PREVIOUS_KEY_ACCEPTED));
     }
 
-    /// Checks and decrypts one frame.
+    /// Verifies and decrypts one frame. `now` is the caller's monotonic time.
+    ///
+    /// Fails if the frame is malformed, was not signed by this master, uses an unknown or expired
+    /// key, or is a replay.
     pub fn open(&mut self, frame: &[u8], now: Duration) -> Result<Broadcast, OpenError> {
         let header = FrameHeader::parse(frame)?;
         let master = self.current.key.master;
@@ -316,16 +342,19 @@ impl FrameOpener {
             return Err(OpenError::WrongMaster { found: header.master, expected: master });
         }
 
+        // Check the signature first, because every accepted minion can encrypt with the key.
         let (signed, signature) = frame
             .split_last_chunk::<SIGNATURE_BYTES>()
             .ok_or(OpenError::Short { len: frame.len() })?;
         self.public_key
             .verify(CONTEXT, signed, &Signature(*signature))
             .map_err(|_| OpenError::Forged { master })?;
+
+        // Select the key that the frame names. The previous key is dropped once it has expired.
         self.previous.take_if(|(_, until)| *until <= now);
 
         let newest = self.current.key.epoch;
-        let generation = if self.current.fits(&header) {
+        let key = if self.current.fits(&header) {
             &mut self.current
         } else {
             match &mut self.previous {
@@ -336,18 +365,19 @@ impl FrameOpener {
             }
         };
 
-        if header.counter < generation.next {
-            return Err(OpenError::Replayed { counter: header.counter, expected: generation.next });
+        if header.counter < key.next {
+            return Err(OpenError::Replayed { counter: header.counter, expected: key.next });
         }
 
-        let (prefix, body) = signed
+        // Advance the replay counter only after the frame has decrypted.
+        let (header_bytes, body) = signed
             .split_first_chunk::<FRAME_HEADER_BYTES>()
             .ok_or(OpenError::Short { len: frame.len() })?;
-        let plaintext = generation
+        let plaintext = key
             .cipher
-            .decrypt(&Nonce::from(header.nonce()), Payload { msg: body, aad: prefix })
+            .decrypt(&Nonce::from(header.nonce()), Payload { msg: body, aad: header_bytes })
             .map_err(|_| OpenError::Sealed { epoch: header.epoch })?;
-        generation.next = header.counter.saturating_add(1);
+        key.next = header.counter.saturating_add(1);
         Ok(decode(&plaintext)?)
     }
 }
@@ -390,6 +420,7 @@ mod tests {
         })
     }
 
+    /// Returns a master's sealer and a minion's opener that share the key of epoch 1.
     fn pair() -> (FrameSealer, FrameOpener) {
         let master = Identity::from_seed([1; 32]);
         let opener = FrameOpener::new(master.public_key(), key(1));
@@ -421,9 +452,9 @@ mod tests {
         let (mut sealer, mut opener) = pair();
         let frame = sealer.seal(&keepalive(1)).expect("seal");
         for at in 0..frame.len() {
-            let mut bent = frame.to_vec();
-            bent[at] ^= 1;
-            assert!(opener.open(&bent, NOW).is_err(), "byte {at}");
+            let mut corrupted = frame.to_vec();
+            corrupted[at] ^= 1;
+            assert!(opener.open(&corrupted, NOW).is_err(), "byte {at}");
             assert!(opener.open(&frame[..at], NOW).is_err(), "cut at {at}");
         }
         assert_eq!(opener.open(&frame, NOW), Ok(keepalive(1)), "refused frames leave no trace");

@@ -1,13 +1,15 @@
-//! What a master says to all of its minions at once (port 4505).
+//! The fan-out: the messages that a master broadcasts to all of its minions at once (port 4505).
+//!
+//! A frame has this layout, with sizes in bytes:
 //!
 //! ```text
-//!   frame = version 1 · master 8 · epoch 4 · stream 4 · counter 8 · sealed body … · signature 64
+//!   version 1 · master 8 · epoch 4 · stream 4 · counter 8 · encrypted body … · signature 64
 //! ```
 //!
-//! The body is AES-256-GCM under the fan-out key of `(master, epoch)` with nonce
-//! `stream ‖ counter`; the header is its associated data; the signature is the sending master's
-//! over everything before it and is checked before decryption. Sealing and opening:
-//! [`crate::crypto::seal`].
+//! The body is encrypted with AES-256-GCM under the fan-out key of `(master, epoch)`. The nonce is
+//! `stream ‖ counter`, and the header is the associated data. The sending master signs the header
+//! and the encrypted body, and a minion checks the signature before it decrypts. [`frame`] encrypts
+//! and decrypts frames.
 
 pub mod frame;
 
@@ -20,16 +22,19 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use zeroize::Zeroize;
 
-/// A fan-out key: per master and per boot, held in memory only, delivered inside each session.
+/// The key with which a master encrypts its broadcasts. A master generates a new key at every
+/// start, holds it only in memory, and sends it to each minion through that minion's encrypted
+/// session.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FanoutKey {
-    /// Whose fan-out.
+    /// The master whose broadcasts this key encrypts.
     pub master: MasterId,
-    /// Rises with every new key of that boot.
+    /// The number of the key, which rises with every new key until the master restarts.
     pub epoch: u32,
-    /// Random per boot: two boots never share a (key, nonce) pair even if a key came back.
+    /// The first part of every nonce, chosen at random when the master starts. It keeps two runs of
+    /// a master from using the same (key, nonce) pair, even if a key were reused.
     pub stream: u32,
-    /// AES-256.
+    /// The AES-256 key.
     #[serde(with = "serde_bytes")]
     pub key: [u8; 32],
 }
@@ -46,12 +51,12 @@ impl fmt::Debug for FanoutKey {
     }
 }
 
-/// One frame's meaning.
+/// A message that a master broadcasts to its minions in one fan-out frame.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Broadcast {
     /// A job for the minions in its target set.
     Job(Offer),
-    /// The master lives.
+    /// A periodic sign that the master is alive.
     Keepalive(Keepalive),
 }
 
@@ -59,35 +64,41 @@ impl Encoded for Broadcast {
     const KIND: u8 = 40;
 }
 
-/// A job on its way to a minion.
+/// A job that a master offers to a minion.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Offer {
-    /// Signed by the master that accepted it, which need not be the one that offers it.
+    /// The job, signed by the master that accepted it. That need not be the master that offers it.
     pub job: Signed<Job>,
-    /// How long it may still be accepted, in milliseconds. Counted on the minion's own clock.
+    /// The time for which the minion may still accept the job, in milliseconds. The minion measures
+    /// it on its own clock.
     pub remaining_ms: u64,
 }
 
-/// Sent every few seconds, and at once when something in it changes.
+/// A master's status broadcast to its minions. It is sent every few seconds, and immediately when
+/// its contents change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Keepalive {
-    /// Which cluster.
+    /// The id of the master's cluster.
     pub cluster: ClusterId,
-    /// Rises by one with each keepalive of a boot: a gap shows that frames were lost.
+    /// A counter that rises by one with each keepalive since the master started. A gap shows that
+    /// frames were lost.
     pub sequence: u64,
-    /// Newest job this master has published; a minion that lacks it asks by attaching anew.
+    /// The newest job that this master has published. A minion that missed the job requests it by
+    /// attaching to the master again.
     pub newest_job: Option<JobId>,
-    /// The truth's time.
+    /// The cluster's logical time.
     pub time: LogicalTime,
     /// The (generation, version) of the newest master list.
     #[serde(rename = "directory")]
     pub master_list: (u64, u64),
-    /// Whether the master has had contact to a majority within its lease.
+    /// Whether the master has been in contact with a majority of the masters within its lease
+    /// period.
     pub quorum: bool,
-    /// Milliseconds over which minions spread when this master dies.
+    /// The period over which minions spread their reconnections if this master dies, in
+    /// milliseconds.
     pub reconnect_window_ms: u64,
-    /// Milliseconds until the next keepalive at the latest.
+    /// The maximum time until the next keepalive, in milliseconds.
     pub next_ms: u64,
-    /// The cluster's feature level: what every master may be told.
+    /// The cluster's feature level. Every master understands the messages up to this level.
     pub level: u32,
 }

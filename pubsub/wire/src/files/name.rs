@@ -7,8 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Which of the two trees. Each has a repository of its own, so that no id of a pillar file can be
-/// fetched as a file.
+/// One of the two file trees: state files or pillar. Each has its own repository, so a pillar file
+/// cannot be fetched by its id as if it were a state file.
 #[derive(
     Debug,
     Clone,
@@ -25,18 +25,18 @@ use std::str::FromStr;
 )]
 #[serde(rename_all = "snake_case")]
 pub enum TreeKind {
-    /// States and what `salt://` names. Every minion may read it.
+    /// The states and other files under `salt://`. Every minion may read them.
     #[default]
     Files,
-    /// Pillar. Only masters read it.
+    /// The pillar files. Only masters read them.
     Pillar,
 }
 
 impl TreeKind {
-    /// Both.
+    /// Both kinds of tree.
     pub const ALL: [Self; 2] = [Self::Files, Self::Pillar];
 
-    /// The word for it.
+    /// Returns the tree's name, `files` or `pillar`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Files => "files",
@@ -69,23 +69,26 @@ impl FromStr for TreeKind {
 pub struct Environment(String);
 
 impl Environment {
-    /// Checks `text`.
+    /// Validates `text` as the name of an environment.
+    ///
+    /// Fails unless it has 1 to 64 ASCII letters, digits, `.`, `_` or `-`, and begins with a letter
+    /// or digit.
     pub fn new(text: impl Into<String>) -> Result<Self, FormatError> {
         let text = text.into();
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-        let begins_well = text.starts_with(|first: char| first.is_ascii_alphanumeric());
-        if !begins_well || text.len() > NAME_BYTES_MAX || !text.bytes().all(allowed) {
+        let starts_alphanumeric = text.starts_with(|first: char| first.is_ascii_alphanumeric());
+        if !starts_alphanumeric || text.len() > NAME_BYTES_MAX || !text.bytes().all(allowed) {
             return Err(FormatError::Environment(shown(&text)));
         }
         Ok(Self(text))
     }
 
-    /// The environment `base`.
+    /// Returns the default environment, `base`.
     pub fn base() -> Self {
         Self("base".into())
     }
 
-    /// The name as text.
+    /// Returns the environment's name.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -117,9 +120,12 @@ impl<'de> Deserialize<'de> for Environment {
     }
 }
 
-/// `name` as text, if a file or directory of a tree may have it.
+/// Validates the name of a file or directory in a tree, and returns it as a string.
+///
+/// Fails if the name is not UTF-8, is empty, `.`, `..` or `.git`, contains `/` or a control
+/// character, or is longer than 255 bytes.
 pub fn check_name(name: &[u8]) -> Result<&str, FormatError> {
-    let why = match std::str::from_utf8(name) {
+    let reason = match std::str::from_utf8(name) {
         Err(_) => "is not UTF-8",
         Ok(text) if matches!(text, "" | "." | "..") || text.contains('/') => {
             "leads out of its directory"
@@ -131,14 +137,18 @@ pub fn check_name(name: &[u8]) -> Result<&str, FormatError> {
         Ok(text) if text.len() > FILE_NAME_BYTES_MAX => "is longer than 255 bytes",
         Ok(text) => return Ok(text),
     };
-    Err(FormatError::Name(shown(&String::from_utf8_lossy(name)), why))
+    Err(FormatError::Name(shown(&String::from_utf8_lossy(name)), reason))
 }
 
-/// The names along a path inside a tree, without empty parts and `.`. No names: the tree itself.
+/// Splits a path inside a tree into its components, skipping empty ones and `.`. An empty result
+/// means the root of the tree.
+///
+/// Fails if the path is too long or too deep, has a `..` component, or contains a control
+/// character.
 pub fn split_path(path: &str) -> Result<Vec<&str>, FormatError> {
     let parts = path.split('/').filter(|name| !matches!(*name, "" | "."));
     let names: Vec<&str> = parts.take(TREE_DEPTH_MAX + 1).collect();
-    let why = if path.len() > PATH_BYTES_MAX || names.len() > TREE_DEPTH_MAX {
+    let reason = if path.len() > PATH_BYTES_MAX || names.len() > TREE_DEPTH_MAX {
         "is too long"
     } else if names.contains(&"..") {
         "contains `..`"
@@ -147,5 +157,5 @@ pub fn split_path(path: &str) -> Result<Vec<&str>, FormatError> {
     } else {
         return Ok(names);
     };
-    Err(FormatError::Path(shown(path), why))
+    Err(FormatError::Path(shown(path), reason))
 }

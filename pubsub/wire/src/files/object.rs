@@ -7,20 +7,23 @@ use sha1_checked::{Digest, Sha1};
 use std::fmt;
 use std::str::FromStr;
 
-/// The id of a git object: 40 hexadecimal digits. That of a commit names a revision.
+/// The id of a git object, written as 40 hexadecimal digits. The id of a commit identifies a
+/// revision.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]
 #[schemars(with = "String", extend("pattern" = "^[0-9a-f]{40}$"))]
 pub struct ObjectId(pub [u8; 20]);
 
 impl ObjectId {
-    /// The id of the object of `kind` with `content`.
+    /// Computes the id of the git object with this `kind` and `content`.
+    ///
+    /// Fails with `Collision` if the content was crafted for a SHA-1 collision.
     pub fn of(kind: ObjectKind, content: &[u8]) -> Result<Self, FormatError> {
         let mut hasher = ObjectHasher::new(kind, content.len() as u64);
         hasher.update(content);
         hasher.finish()
     }
 
-    /// The first 12 digits, for people.
+    /// Returns the first 12 hexadecimal digits, for display.
     pub fn short(&self) -> String {
         hex::encode(&self.0[..6])
     }
@@ -60,11 +63,11 @@ impl<'de> Deserialize<'de> for ObjectId {
     }
 }
 
-/// What an object is.
+/// The type of a git object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ObjectKind {
-    /// A tree with its parents.
+    /// A commit, which points to a tree and to its parent commits.
     Commit,
     /// A directory.
     Tree,
@@ -73,7 +76,7 @@ pub enum ObjectKind {
 }
 
 impl ObjectKind {
-    /// Git's word for it.
+    /// Returns git's name for this object type.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Commit => "commit",
@@ -82,52 +85,56 @@ impl ObjectKind {
         }
     }
 
-    /// The kind that git calls `word`.
-    pub fn named(word: &str) -> Option<Self> {
-        [Self::Commit, Self::Tree, Self::Blob].into_iter().find(|kind| kind.as_str() == word)
+    /// Parses git's name of an object type. Returns `None` unless it is `commit`, `tree` or `blob`.
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Commit, Self::Tree, Self::Blob].into_iter().find(|kind| kind.as_str() == name)
     }
 
-    /// What git puts before `size` bytes of content to compute their id.
+    /// Returns the header that git hashes before `size` bytes of content to compute an object's id.
     pub fn header(self, size: u64) -> String {
         format!("{} {size}\0", self.as_str())
     }
 }
 
-/// An object in memory.
+/// A git object held in memory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {
-    /// What it is.
+    /// The object's type.
     pub kind: ObjectKind,
-    /// Its content, without git's header.
+    /// The object's content, without git's header.
     #[serde(with = "serde_bytes")]
     pub content: Vec<u8>,
 }
 
 impl Object {
-    /// Computes its id.
+    /// Computes the object's id.
+    ///
+    /// Fails with `Collision` if the content was crafted for a SHA-1 collision.
     pub fn id(&self) -> Result<ObjectId, FormatError> {
         ObjectId::of(self.kind, &self.content)
     }
 }
 
-/// Computes the id of an object that comes in parts.
+/// An incremental hasher that computes the id of a git object whose content arrives in chunks.
 #[derive(Clone)]
 pub struct ObjectHasher(Sha1);
 
 impl ObjectHasher {
-    /// For an object of `kind` with `size` bytes of content.
+    /// Starts hashing an object of `kind` that has `size` bytes of content in total.
     pub fn new(kind: ObjectKind, size: u64) -> Self {
         let mut hasher = Self(Sha1::default());
         hasher.update(kind.header(size).as_bytes());
         hasher
     }
 
-    /// Takes the next part.
+    /// Hashes the next chunk of the content.
     pub fn update(&mut self, part: &[u8]) {
         Digest::update(&mut self.0, part);
     }
 
-    /// The id.
+    /// Returns the object's id.
+    ///
+    /// Fails with `Collision` if the content was crafted for a SHA-1 collision.
     pub fn finish(self) -> Result<ObjectId, FormatError> {
         let result = self.0.try_finalize();
         if result.has_collision() {
@@ -138,22 +145,25 @@ impl ObjectHasher {
     }
 }
 
-/// What a commit points to.
+/// The parts of a git commit that Saltern uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Commit {
-    /// Its tree.
+    /// The id of the commit's root tree.
     pub tree: ObjectId,
-    /// Its parents.
+    /// The ids of the parent commits.
     pub parents: Vec<ObjectId>,
-    /// The beginning of the first line of its message.
+    /// The first line of the commit message. Parsing truncates it to 200 characters.
     pub subject: String,
 }
 
 impl Commit {
-    /// Reads the content of a commit object.
+    /// Parses the content of a commit object.
+    ///
+    /// Fails if the first line does not name a tree, or if a tree or parent id is malformed.
     pub fn parse(content: &[u8]) -> Result<Self, FormatError> {
         let text = String::from_utf8_lossy(content);
         let (head, message) = text.split_once("\n\n").unwrap_or((&text, ""));
+
         let mut lines = head.split('\n');
         let tree = lines
             .next()
@@ -163,13 +173,14 @@ impl Commit {
             .map_while(|line| line.strip_prefix("parent "))
             .map(str::parse)
             .collect::<Result<_, _>>()?;
+
         let subject =
             shown(message.lines().next().unwrap_or_default()).replace(char::is_control, " ");
         Ok(Self { tree: tree.parse()?, parents, subject })
     }
 
-    /// As an object. Author and time are constant, so the same files give the same revision on
-    /// every master.
+    /// Encodes the commit as a git object. The author and the time are constant, so the same files
+    /// give the same revision id on every master.
     pub fn to_object(&self) -> Object {
         const AUTHOR: &str = "Saltern <saltern@localhost> 0 +0000";
         let parents: String =

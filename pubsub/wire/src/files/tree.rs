@@ -1,9 +1,9 @@
-//! Directories as git writes them, and the modes that git does not keep.
+//! Git's tree objects, which are directories, and the file modes that git does not record.
 
 use super::{FormatError, Object, ObjectId, ObjectKind, check_name};
 use std::collections::BTreeMap;
 
-/// What a name in a directory stands for.
+/// The type of an entry in a git tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EntryKind {
     /// A file.
@@ -12,19 +12,21 @@ pub enum EntryKind {
     Executable,
     /// A directory.
     Directory,
-    /// A symbolic link. Only in commits that people made, never in a revision.
+    /// A symbolic link. Links occur only in commits that users pushed, never in a revision that
+    /// Saltern built from them.
     Link,
-    /// A commit of another repository. Only in commits that people made, never in a revision.
+    /// A git submodule. Submodules occur only in commits that users pushed, never in a revision
+    /// that Saltern built from them.
     Submodule,
 }
 
 impl EntryKind {
-    /// Whether it is a file, executable or not.
+    /// Returns whether the entry is a regular file, executable or not.
     pub fn is_file(self) -> bool {
         matches!(self, Self::File | Self::Executable)
     }
 
-    /// Its permission bits unless [`Modes`] names others.
+    /// Returns the permission bits that an entry of this type has unless [`Modes`] overrides them.
     pub fn default_mode(self) -> u32 {
         if self == Self::File { 0o644 } else { 0o755 }
     }
@@ -51,24 +53,26 @@ impl EntryKind {
     }
 }
 
-/// A file or directory in a directory.
+/// An entry of a git tree, such as a file or a subdirectory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Entry {
-    /// What it is.
+    /// The entry's type.
     pub kind: EntryKind,
-    /// Its blob or tree.
+    /// The id of the entry's blob or tree.
     pub id: ObjectId,
 }
 
-/// One directory.
+/// A git tree object, which lists one directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tree {
-    /// What is in it, by name.
+    /// The directory's entries, by name.
     pub entries: BTreeMap<String, Entry>,
 }
 
 impl Tree {
-    /// Reads the content of a tree object. Refuses a name that occurs twice or fails
+    /// Parses the content of a tree object.
+    ///
+    /// Fails if the content is malformed, or if a name occurs twice or is rejected by
     /// [`check_name`].
     pub fn parse(mut content: &[u8]) -> Result<Self, FormatError> {
         let mut entries = BTreeMap::new();
@@ -81,7 +85,8 @@ impl Tree {
         Ok(Self { entries })
     }
 
-    /// As an object, in git's order: a directory sorts as if its name ended with a slash.
+    /// Encodes the tree as a git object. Entries are in git's order, in which a directory sorts as
+    /// if its name ended with a slash.
     pub fn to_object(&self) -> Object {
         let mut entries: Vec<_> = self.entries.iter().collect();
         entries.sort_by_cached_key(|(name, entry)| {
@@ -100,7 +105,8 @@ impl Tree {
     }
 }
 
-/// Takes `<mode> <name>\0<20 bytes>` off the front of `content`.
+/// Removes one entry, `<mode> <name>\0<20-byte id>`, from the front of `content`. Returns its name
+/// and the entry, or `None` if it is malformed.
 fn take_entry<'a>(content: &mut &'a [u8]) -> Option<(&'a [u8], Entry)> {
     let (head, rest) = content.split_at(content.iter().position(|byte| *byte == 0)?);
     let (mode, name) = head.split_at(head.iter().position(|byte| *byte == b' ')?);
@@ -109,17 +115,19 @@ fn take_entry<'a>(content: &mut &'a [u8]) -> Option<(&'a [u8], Entry)> {
     Some((&name[1..], Entry { kind: EntryKind::from_git_mode(mode)?, id: ObjectId(*id) }))
 }
 
-/// The tree of a revision's commit.
+/// The top-level tree of a revision's commit, which points to the files and to their modes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Root {
-    /// The tree that `salt://` names.
+    /// The id of the tree that holds the files under `salt://`.
     pub files: ObjectId,
-    /// The blob of its [`Modes`], unless that list is empty.
+    /// The id of the blob that holds the [`Modes`], or `None` if all files have default modes.
     pub modes: Option<ObjectId>,
 }
 
 impl Root {
-    /// Reads the content of a tree object.
+    /// Parses the content of a revision's top-level tree object.
+    ///
+    /// Fails if the tree is malformed or has no entry called `files`.
     pub fn parse(content: &[u8]) -> Result<Self, FormatError> {
         let tree = Tree::parse(content)?;
         let id = |name: &str| tree.entries.get(name).map(|entry| entry.id);
@@ -129,7 +137,7 @@ impl Root {
         })
     }
 
-    /// As an object.
+    /// Encodes the root as a git tree object.
     pub fn to_object(&self) -> Object {
         let mut entries = BTreeMap::from([(
             "files".to_owned(),
@@ -141,15 +149,19 @@ impl Root {
     }
 }
 
-/// The permission bits of files whose mode is neither 644 nor 755, by path, for `mode: keep`. One
-/// line each: `600 ssh/key`.
+/// The permission bits of the files whose mode is neither 644 nor 755, by path. Git does not record
+/// these, but `mode: keep` needs them. They are stored as a blob with one line per file, such as
+/// `600 ssh/key`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Modes(pub BTreeMap<String, u32>);
 
 impl Modes {
-    /// Reads the content of the blob.
+    /// Parses the content of the blob that lists the modes.
+    ///
+    /// Fails unless the content is UTF-8 and every line is an octal mode of at most 7777, a space
+    /// and a path.
     pub fn parse(content: &[u8]) -> Result<Self, FormatError> {
-        let row = |line: &str| {
+        let parse_line = |line: &str| {
             let (mode, path) = line.split_once(' ')?;
             Some((
                 path.to_owned(),
@@ -159,17 +171,18 @@ impl Modes {
 
         let rows = std::str::from_utf8(content)
             .ok()
-            .and_then(|text| text.split_terminator('\n').map(row).collect());
+            .and_then(|text| text.split_terminator('\n').map(parse_line).collect());
         rows.map(Self).ok_or(FormatError::Malformed("list of modes"))
     }
 
-    /// As an object.
+    /// Encodes the modes as a git blob.
     pub fn to_object(&self) -> Object {
         let text: String = self.0.iter().map(|(path, mode)| format!("{mode:o} {path}\n")).collect();
         Object { kind: ObjectKind::Blob, content: text.into_bytes() }
     }
 
-    /// The permission bits of the entry of `kind` at `path`.
+    /// Returns the permission bits of the entry at `path`, or the default for `kind` if the path is
+    /// not listed.
     pub fn of(&self, path: &str, kind: EntryKind) -> u32 {
         self.0.get(path).copied().unwrap_or(kind.default_mode())
     }

@@ -1,10 +1,12 @@
-//! Fuzz targets of the handshake: each message as a stranger may send it, and the encrypted
-//! payloads as a hostile peer with a correct Noise implementation may write them.
+//! Fuzz targets for the handshake. Three targets send arbitrary bytes as one of the three messages.
+//! Two more encrypt an arbitrary payload properly, like a hostile peer with a correct Noise
+//! implementation.
 
 use super::noise::Noise;
 use super::*;
 
-/// Always the same, so that a recorded message fits.
+/// A source of entropy that always gives the same bytes, so that recorded handshake messages stay
+/// valid.
 struct Fixed(u8);
 
 impl Entropy for Fixed {
@@ -48,7 +50,7 @@ fn responder() -> Responder {
     Responder::new(identity(2), certificate(), identity(1).public_key(), &Fixed(22))
 }
 
-/// The three messages of a good handshake.
+/// Runs a successful handshake and returns its three messages.
 fn recorded() -> [Vec<u8>; 3] {
     let mut initiator = initiator();
     let mut responder = responder();
@@ -74,8 +76,8 @@ fn fuzz_handshake_answer() {
         let mut initiator = initiator();
         initiator.hello().expect("hello");
         let accepted = initiator.handle_answer(bytes).is_ok();
-        // The highest bit of an X25519 key is ignored by its definition, but hashed: nothing else
-        // than the answer passes.
+        // Only the recorded reply may pass. X25519 ignores the highest bit of a key, but the
+        // handshake hash covers that bit too.
         assert!(!accepted || bytes == answer, "an answer was forged");
         accepted
     });
@@ -97,7 +99,7 @@ fn fuzz_handshake_proof() {
 
 #[test]
 fn fuzz_handshake_master_proof() {
-    // What a false master writes into an answer that decrypts.
+    // An impostor encrypts any payload correctly, as its reply to the minion's hello.
     let mut first = initiator();
     let hello = first.hello().expect("hello");
     let impostor = |payload: &[u8]| {
@@ -105,6 +107,8 @@ fn fuzz_handshake_master_proof() {
         noise.read(1, &hello).expect("hello");
         noise.write(2, payload)
     };
+
+    // Seed the corpus with the proof that the real master would send.
     let mut noise = Noise::responder(&Fixed(22));
     noise.read(1, &hello).expect("hello");
     let signature = identity(2).sign(MASTER_CONTEXT, &bound(&noise.hash(), noise.own_static()));
@@ -115,6 +119,7 @@ fn fuzz_handshake_master_proof() {
     });
     crate::keep!("handshake_master_proof", "good", proof);
 
+    // If the minion accepts a payload, it must identify the real master.
     crate::fuzz!("handshake_master_proof", |bytes: &[u8]| {
         let Ok(answer) = impostor(bytes) else { return false };
         let mut initiator = initiator();
@@ -131,7 +136,9 @@ fn fuzz_handshake_master_proof() {
 
 #[test]
 fn fuzz_handshake_minion_proof() {
-    let writer = |payload: &dyn Fn(&Noise) -> Vec<u8>| {
+    // Runs the handshake as a minion that sends `payload` in its final message. Returns the
+    // master's side, the encrypted message and the plain payload.
+    let handshake_with = |payload: &dyn Fn(&Noise) -> Vec<u8>| {
         let mut responder = responder();
         let mut noise = Noise::initiator(&Fixed(11));
         let hello = noise.write(1, &[SESSION_VERSION]).expect("hello");
@@ -141,15 +148,17 @@ fn fuzz_handshake_minion_proof() {
         (responder, noise.write(3, &payload), payload)
     };
 
-    let good = |noise: &Noise| {
+    // Seed the corpus with the proof that the real minion would send.
+    let valid_proof = |noise: &Noise| {
         let signature = identity(3).sign(MINION_CONTEXT, &bound(&noise.hash(), noise.own_static()));
         let minion = MinionId::new("web-1").expect("valid");
         encode(&MinionProof { minion, public_key: identity(3).public_key(), signature })
     };
-    crate::keep!("handshake_minion_proof", "good", writer(&good).2);
+    crate::keep!("handshake_minion_proof", "good", handshake_with(&valid_proof).2);
 
+    // If the master accepts a payload, it must identify the real minion's key.
     crate::fuzz!("handshake_minion_proof", |bytes: &[u8]| {
-        let (responder, message, _) = writer(&|_| bytes.to_vec());
+        let (responder, message, _) = handshake_with(&|_| bytes.to_vec());
         let Ok(message) = message else { return false };
         match responder.handle_proof(&message) {
             Ok(established) => {

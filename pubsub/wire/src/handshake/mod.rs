@@ -1,5 +1,5 @@
-//! Opens a session: a minion and a master prove who they are to each other, and agree on keys that
-//! only they have.
+//! The handshake that opens a session. A minion and a master prove their identities to each other,
+//! and agree on keys that only they have.
 //!
 //! ```text
 //!   Noise_XX_25519_AESGCM_SHA256
@@ -9,17 +9,17 @@
 //!     handle_answer    → s, se · version, id, public key, signature         handle_proof
 //! ```
 //!
-//! The Noise static keys are drawn anew for every session. What binds each to an ed25519 identity
-//! is the signature in its payload, over the handshake's hash up to that point and the static key:
-//! the hash makes it fresh and different for the two roles, so a recorded handshake proves nothing
-//! later.
+//! The Noise static keys are generated afresh for every session. Each side binds its static key to
+//! its ed25519 identity with a signature in its payload. The signature covers the static key and
+//! the handshake hash up to that point. The hash differs between sessions and between the two
+//! roles, so a recorded handshake cannot be replayed.
 //!
-//! **Invariants.** The minion sends its name only after it has checked the master: CA fingerprint
-//! against its pin, then the certificate, then cluster and generation, then the signature. Keys
-//! leave this module only when everything was checked.
+//! The minion sends its id only after it has checked the master. It checks the CA's fingerprint
+//! against the pinned one, then the certificate, then the cluster and generation, and then the
+//! signature. The session keys leave this module only after all checks have passed.
 //!
-//! **It refuses** trust on first use, names that the other side did not prove, and unknown
-//! versions.
+//! This module does not support trust on first use. It rejects unknown versions, and identities
+//! that the other side did not prove.
 
 mod noise;
 pub mod slot;
@@ -38,19 +38,22 @@ use crate::master::Certificate;
 use noise::Noise;
 use serde::{Deserialize, Serialize};
 
-/// The version of the session protocol that this build speaks; first byte of the first message.
+/// The version of the session protocol that this build speaks. It is the first byte of the payload
+/// of the first handshake message.
 pub const SESSION_VERSION: u8 = 1;
 
-/// What the master's signature stands for.
+/// The context string of the master's handshake signature, which makes it invalid for any other
+/// purpose.
 const MASTER_CONTEXT: &str = "saltern session master";
 
-/// What the minion's signature stands for.
+/// The context string of the minion's handshake signature, which makes it invalid for any other
+/// purpose.
 const MINION_CONTEXT: &str = "saltern session minion";
 
-/// Why no session came to be.
+/// The reason why the handshake between a minion and a master failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeError {
-    /// The other side speaks another version.
+    /// The peer speaks another version of the session protocol.
     #[error(
         "the other side speaks session version {found}, this build speaks {SESSION_VERSION}: \
          upgrade the older one"
@@ -59,7 +62,7 @@ pub enum HandshakeError {
         /// The version that was read.
         found: u8,
     },
-    /// The master belongs to a cluster with another CA than the pinned one.
+    /// The master's CA is not the CA that the minion has pinned.
     #[error(
         "the master's cluster CA is {found}, this minion trusts only {expected}: \
          check master and ca_fingerprint"
@@ -67,13 +70,13 @@ pub enum HandshakeError {
     WrongCa {
         /// The pinned fingerprint.
         expected: Fingerprint,
-        /// The fingerprint that the master showed.
+        /// The fingerprint of the CA that the master presented.
         found: Fingerprint,
     },
-    /// The master's certificate was not issued by the CA it shows.
+    /// The master's certificate was not issued by the CA that the master presented.
     #[error("the master's certificate does not verify under the cluster CA: {0}")]
     NotCertified(SignatureError),
-    /// The master is one of another cluster under the same CA.
+    /// The master has the right CA, but belongs to another cluster.
     #[error("the master belongs to cluster {found}, this minion to cluster {expected}")]
     WrongCluster {
         /// The minion's cluster.
@@ -92,31 +95,31 @@ pub enum HandshakeError {
         /// The generation in the certificate.
         found: u64,
     },
-    /// The identity that was claimed did not sign this session.
+    /// The peer's handshake signature was not made by the identity key that it claimed.
     #[error("the {role} did not prove the identity {claimed}")]
     Forged {
-        /// `master` or `minion`.
+        /// The peer's role, `master` or `minion`.
         role: &'static str,
-        /// Whose signature was missing.
+        /// The fingerprint of the key that the peer claimed.
         claimed: Fingerprint,
     },
-    /// A message was changed on the way, or is none of a handshake.
+    /// A message was modified in transit, or is not a handshake message.
     #[error("the handshake's message {step} does not decrypt")]
     Tampered {
-        /// Which of the three messages, from 1.
+        /// The number of the handshake message, from 1 to 3.
         step: u8,
     },
-    /// A message's content does not parse.
+    /// A message's payload does not parse.
     #[error("the handshake's message {step} is malformed: {cause}")]
     Malformed {
-        /// Which of the three messages, from 1.
+        /// The number of the handshake message, from 1 to 3.
         step: u8,
-        /// What the parser found.
+        /// The parser's error.
         cause: CodecError,
     },
 }
 
-/// What the master says in the second message.
+/// The payload of the second handshake message, with which the master proves its identity.
 #[derive(Serialize, Deserialize)]
 struct MasterProof {
     certificate: Signed<Certificate>,
@@ -128,7 +131,7 @@ impl Encoded for MasterProof {
     const KIND: u8 = 32;
 }
 
-/// What the minion says in the third message.
+/// The payload of the third handshake message, with which the minion proves its identity.
 #[derive(Serialize, Deserialize)]
 struct MinionProof {
     minion: MinionId,
@@ -140,50 +143,55 @@ impl Encoded for MinionProof {
     const KIND: u8 = 33;
 }
 
-/// What a minion demands of a master.
+/// The conditions that a master must meet for a minion to open a session with it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expectation {
     /// The fingerprint of the cluster CA, from the configuration or the join token.
     pub ca: Fingerprint,
-    /// The cluster, once the minion knows it. A certificate of another cluster is let through if
-    /// its generation is above
-    /// [`Expectation::generation_min`]: such a master has to bring a master list that succeeds ours.
+    /// The id of the minion's cluster, or `None` if the minion has not learned it yet.
+    ///
+    /// A master of another cluster passes the handshake if its generation is above
+    /// `generation_min`, because that cluster may have been restored from this one. Such a master
+    /// must then present a master list that succeeds the minion's.
     pub cluster: Option<ClusterId>,
-    /// The lowest generation that is accepted: that of the newest master list the minion has seen.
+    /// The lowest cluster generation to accept, which is that of the newest master list that the
+    /// minion has seen.
     pub generation_min: u64,
 }
 
-/// A proven master.
+/// A master that has proved its identity in the handshake.
 #[derive(Debug, Clone)]
 pub struct ProvenMaster {
-    /// Its certificate, checked.
+    /// The master's certificate, verified against `ca`.
     pub certificate: Verified<Certificate>,
-    /// The cluster CA; its fingerprint is the pinned one.
+    /// The public key of the cluster CA. Its fingerprint matches the one that the minion has
+    /// pinned.
     pub ca: PublicKey,
 }
 
-/// A proven minion. Proven is the key; whether it is accepted under that id is for the truth to
-/// say.
+/// A minion that has proved in the handshake that it owns a key. The caller must still check in the
+/// replicated state that this key is accepted for the claimed id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProvenMinion {
-    /// The id that it claims.
+    /// The id that the minion claims.
     pub minion: MinionId,
-    /// The identity that it proved.
+    /// The public key whose ownership the minion proved.
     pub public_key: PublicKey,
 }
 
-/// A finished handshake: who is there, and the two halves of the encrypted channel.
+/// The result of a successful handshake: the authenticated peer, and the two halves of the
+/// encrypted channel.
 #[derive(Debug)]
 pub struct Established<P> {
     /// The other side.
     pub peer: P,
-    /// Encrypts what this side sends.
+    /// The cipher that encrypts outgoing messages.
     pub sender: SendCipher,
-    /// Decrypts what it receives.
+    /// The cipher that decrypts incoming messages.
     pub receiver: ReceiveCipher,
 }
 
-/// The minion's side.
+/// The minion's side of the session handshake.
 #[derive(Debug)]
 pub struct Initiator {
     noise: Noise,
@@ -193,8 +201,8 @@ pub struct Initiator {
 }
 
 impl Initiator {
-    /// Starts a handshake of `minion`, whose key is `identity`. Ephemeral and static Noise keys
-    /// come from `entropy`.
+    /// Starts a handshake for `minion`, whose private key is `identity`. The master must meet
+    /// `expectation`. The ephemeral and static Noise keys come from `entropy`.
     pub fn new(
         identity: Identity,
         minion: MinionId,
@@ -204,38 +212,52 @@ impl Initiator {
         Self { noise: Noise::initiator(entropy), identity, minion, expectation }
     }
 
-    /// The first message.
+    /// Returns the first handshake message, to send to the master.
+    ///
+    /// Fails if it was already written.
     pub fn hello(&mut self) -> Result<Vec<u8>, HandshakeError> {
         self.noise.write(1, &[SESSION_VERSION])
     }
 
-    /// The first message of a minion that was given a slot by this very master. Others would take
-    /// it for another version.
+    /// Returns the first handshake message with the `ticket` by which a busy master assigned this
+    /// minion a time slot. Send it only to that master, because others might mistake it for another
+    /// protocol version.
+    ///
+    /// Fails if the first message was already written.
     pub fn hello_at_slot(&mut self, ticket: Ticket) -> Result<Vec<u8>, HandshakeError> {
         let mut payload = vec![SESSION_VERSION];
         payload.extend_from_slice(&ticket.to_bytes());
         self.noise.write(1, &payload)
     }
 
-    /// Checks the master's answer and gives the third message, after which the session stands.
+    /// Checks the master's reply to the hello. Returns the third and last handshake message, to
+    /// send to the master, and the established session.
+    ///
+    /// Fails if the reply was modified or is malformed, or if the master does not meet the minion's
+    /// requirements or does not prove its identity.
     pub fn handle_answer(
         mut self,
         message: &[u8],
     ) -> Result<(Vec<u8>, Established<ProvenMaster>), HandshakeError> {
+        // The master signed the handshake hash as it was before its own message.
         let hash = self.noise.hash();
         let body = self.noise.read(2, message)?;
         let proof: MasterProof = parse(2, &body)?;
         let peer = self.check(&proof, &hash)?;
+
+        // The master is genuine, so the minion can reveal its id and prove its own identity.
         let hash = self.noise.hash();
         let signature = self.identity.sign(MINION_CONTEXT, &bound(&hash, self.noise.own_static()));
         let proof =
             MinionProof { minion: self.minion, public_key: self.identity.public_key(), signature };
-        let answer = self.noise.write(3, &encode(&proof))?;
+        let final_message = self.noise.write(3, &encode(&proof))?;
+
         let (sender, receiver) = self.noise.split(3)?;
-        Ok((answer, Established { peer, sender, receiver }))
+        Ok((final_message, Established { peer, sender, receiver }))
     }
 
-    /// Everything that a minion asks of a master, in this order.
+    /// Checks the master's CA, certificate, cluster, generation and signature, in this order.
+    /// `hash` is the handshake hash that the master must have signed.
     fn check(&self, proof: &MasterProof, hash: &[u8; 32]) -> Result<ProvenMaster, HandshakeError> {
         let expected = self.expectation.ca;
         let found = proof.ca.fingerprint();
@@ -245,12 +267,13 @@ impl Initiator {
 
         let certificate =
             proof.certificate.verify(&proof.ca).map_err(HandshakeError::NotCertified)?;
-        let foreign = self.expectation.cluster.filter(|expected| *expected != certificate.cluster);
 
-        // A higher generation under the same CA may be a cluster that was restored from ours: its
-        // master list has to say so, before anything else that it says counts.
-        if let Some(expected) =
-            foreign.filter(|_| certificate.generation <= self.expectation.generation_min)
+        // Another cluster with the same CA and a higher generation may have been restored from
+        // the minion's cluster, so it passes here. Its master list must confirm that before the
+        // minion trusts anything else from it.
+        if let Some(expected) = self.expectation.cluster
+            && expected != certificate.cluster
+            && certificate.generation <= self.expectation.generation_min
         {
             return Err(HandshakeError::WrongCluster { expected, found: certificate.cluster });
         }
@@ -259,6 +282,7 @@ impl Initiator {
             return Err(HandshakeError::OldGeneration { lowest, found: certificate.generation });
         }
 
+        // The certified key must have signed this handshake and the master's Noise static key.
         let remote = self.noise.remote_static(2)?;
         certificate
             .public_key
@@ -272,7 +296,7 @@ impl Initiator {
     }
 }
 
-/// The master's side.
+/// The master's side of the session handshake.
 #[derive(Debug)]
 pub struct Responder {
     noise: Noise,
@@ -282,8 +306,8 @@ pub struct Responder {
 }
 
 impl Responder {
-    /// Starts the answering side of a master whose key is `identity`, certified by `certificate`
-    /// under `ca`.
+    /// Starts a handshake for a master whose private key is `identity`. `certificate` is its
+    /// certificate, issued by `ca`. The Noise keys come from `entropy`.
     pub fn new(
         identity: Identity,
         certificate: Signed<Certificate>,
@@ -293,7 +317,10 @@ impl Responder {
         Self { noise: Noise::responder(entropy), identity, certificate, ca }
     }
 
-    /// Reads the first message and gives the second.
+    /// Reads the minion's first message and returns the master's reply, which proves the master's
+    /// identity.
+    ///
+    /// Fails if the message is malformed or has another protocol version.
     pub fn handle_hello(&mut self, message: &[u8]) -> Result<Vec<u8>, HandshakeError> {
         let version = self.noise.read(1, message)?;
         match version.as_slice() {
@@ -310,7 +337,10 @@ impl Responder {
         self.noise.write(2, &encode(&proof))
     }
 
-    /// Reads the third message, after which the session stands.
+    /// Reads the minion's final message and returns the established session.
+    ///
+    /// Fails if the message was modified or is malformed, or with `Forged` if the minion did not
+    /// prove that it owns its key.
     pub fn handle_proof(
         mut self,
         message: &[u8],
@@ -318,17 +348,21 @@ impl Responder {
         let hash = self.noise.hash();
         let body = self.noise.read(3, message)?;
         let proof: MinionProof = parse(3, &body)?;
+
+        // The minion's key must have signed this handshake and the minion's Noise static key.
         let remote = self.noise.remote_static(3)?;
         proof.public_key.verify(MINION_CONTEXT, &bound(&hash, &remote), &proof.signature).map_err(
             |_| HandshakeError::Forged { role: "minion", claimed: proof.public_key.fingerprint() },
         )?;
+
         let (sender, receiver) = self.noise.split(3)?;
         let peer = ProvenMinion { minion: proof.minion, public_key: proof.public_key };
         Ok(Established { peer, sender, receiver })
     }
 }
 
-/// What a binding signature covers: both parts have a fixed length.
+/// Returns the bytes that a peer signs to bind its Noise static key to its identity. Both parts
+/// have a fixed length, so the concatenation is unambiguous.
 fn bound(hash: &[u8; 32], noise_static: &[u8; 32]) -> [u8; 64] {
     let mut bytes = [0; 64];
     bytes[..32].copy_from_slice(hash);
@@ -336,7 +370,7 @@ fn bound(hash: &[u8; 32], noise_static: &[u8; 32]) -> [u8; 64] {
     bytes
 }
 
-/// Decodes a payload.
+/// Decodes the payload of handshake message number `step`.
 fn parse<T: Encoded>(step: u8, body: &[u8]) -> Result<T, HandshakeError> {
     decode_bounded(body, NOISE_MESSAGE_BYTES_MAX)
         .map_err(|cause| HandshakeError::Malformed { step, cause })

@@ -1,9 +1,10 @@
-//! The Noise protocol itself: one pattern, our random source, and a transport that splits into two
-//! halves.
+//! A wrapper around the `snow` library's Noise protocol. It fixes the handshake pattern, uses the
+//! caller's source of randomness, and splits the finished channel into a sending and a receiving
+//! half.
 //!
-//! Nonces are implicit: each half counts its messages, so a message that is lost, repeated or moved
-//! fails to decrypt and ends the session. A half counts to 2^64 − 2 at most, which no session
-//! reaches.
+//! Nonces are not transmitted, because each half counts its messages. A message that is lost,
+//! repeated or reordered therefore fails to decrypt, which ends the session. A half can count up to
+//! 2^64 − 2, which no session reaches.
 
 use super::HandshakeError;
 use crate::io::{Entropy, draw};
@@ -18,17 +19,18 @@ use std::fmt;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// The one pattern that is spoken.
+/// The only Noise pattern and cipher suite that sessions use.
 const PATTERN: &str = "Noise_XX_25519_AESGCM_SHA256";
 
-/// Hashed into the handshake, so that this protocol's messages fit no other use of the same
-/// pattern.
+/// The Noise prologue. It is hashed into the handshake, so that Saltern's messages are invalid in
+/// any other protocol with the same pattern.
 const PROLOGUE: &[u8] = b"saltern session";
 
-/// Length of the tag of AES-GCM, in bytes.
+/// The length of the AES-GCM authentication tag, in bytes.
 const TAG_BYTES: usize = 16;
 
-/// Random bytes from a seed that the caller's entropy gave, instead of the machine's own source.
+/// A random number generator for `snow` that is seeded from the caller's entropy instead of the
+/// operating system.
 struct SeededRandom(ChaCha20Rng);
 
 impl Random for SeededRandom {
@@ -38,7 +40,8 @@ impl Random for SeededRandom {
     }
 }
 
-/// The library's own primitives with our random source.
+/// A provider of `snow`'s default cryptographic primitives that replaces only the random number
+/// generator.
 struct SeededResolver {
     seed: Zeroizing<[u8; 32]>,
 }
@@ -61,9 +64,10 @@ impl CryptoResolver for SeededResolver {
     }
 }
 
-/// One side of a handshake in progress.
+/// One side of a Noise handshake in progress.
 pub(super) struct Noise {
     state: HandshakeState,
+    /// This side's public static key.
     own_static: [u8; 32],
 }
 
@@ -80,13 +84,16 @@ impl Noise {
         clippy::expect_used,
         reason = "the pattern is a constant and every primitive of it is compiled in"
     )]
+    /// Starts a handshake with a new static key from `entropy`.
     fn new(entropy: &dyn Entropy, initiator: bool) -> Self {
         let secret = Zeroizing::new(draw::<32>(entropy));
         let resolver = SeededResolver { seed: Zeroizing::new(draw::<32>(entropy)) };
         let params = PATTERN.parse().expect("the pattern is known");
+
         let mut dh = resolver.resolve_dh(&DHChoice::Curve25519).expect("X25519 is compiled in");
         dh.set(secret.as_slice());
         let own_static = dh.pubkey().try_into().expect("X25519 keys have 32 bytes");
+
         let builder = Builder::with_resolver(params, Box::new(resolver))
             .local_private_key(secret.as_slice())
             .and_then(|builder| builder.prologue(PROLOGUE))
@@ -95,26 +102,28 @@ impl Noise {
         Self { state: state.expect("XX needs a static key and nothing else"), own_static }
     }
 
-    /// This side's public static key.
+    /// Returns this side's public static key.
     pub(super) fn own_static(&self) -> &[u8; 32] {
         &self.own_static
     }
 
-    /// The other side's public static key, once its message was read.
+    /// Returns the peer's public static key. Fails with `Tampered` for message number `step` if the
+    /// key has not been received.
     pub(super) fn remote_static(&self, step: u8) -> Result<[u8; 32], HandshakeError> {
         let key = self.state.get_remote_static().and_then(|key| key.try_into().ok());
         key.ok_or(HandshakeError::Tampered { step })
     }
 
-    /// The hash of everything said so far, the same on both sides.
+    /// Returns the hash of all handshake messages so far, which is the same on both sides.
     #[expect(clippy::expect_used, reason = "SHA-256 has 32 bytes")]
     pub(super) fn hash(&self) -> [u8; 32] {
         self.state.get_handshake_hash().try_into().expect("32 bytes")
     }
 
-    /// The message `step` with `payload`.
+    /// Builds handshake message number `step` with `payload`. Fails if it is not this side's turn
+    /// or the payload is too long.
     pub(super) fn write(&mut self, step: u8, payload: &[u8]) -> Result<Vec<u8>, HandshakeError> {
-        // Two keys of 32 bytes and two tags at most.
+        // Besides the payload, a message has at most two 32-byte keys and two tags.
         let mut message = vec![0; payload.len() + 2 * (32 + TAG_BYTES)];
         let len = self
             .state
@@ -124,7 +133,8 @@ impl Noise {
         Ok(message)
     }
 
-    /// The payload of the message `step`.
+    /// Processes the peer's handshake message number `step` and returns its payload. Fails with
+    /// `Tampered` if the message is too long or does not decrypt.
     pub(super) fn read(&mut self, step: u8, message: &[u8]) -> Result<Vec<u8>, HandshakeError> {
         if message.len() > NOISE_MESSAGE_BYTES_MAX {
             return Err(HandshakeError::Tampered { step });
@@ -139,7 +149,8 @@ impl Noise {
         Ok(payload)
     }
 
-    /// The two halves of the finished handshake.
+    /// Turns the finished handshake into the session's sending and receiving ciphers. Fails with
+    /// `Tampered` for message number `step` if the handshake is not finished.
     pub(super) fn split(self, step: u8) -> Result<(SendCipher, ReceiveCipher), HandshakeError> {
         let state = self
             .state
@@ -156,33 +167,36 @@ impl fmt::Debug for Noise {
     }
 }
 
-/// Why a message of a session does not pass. Final: the session is over.
+/// The reason why a session message could not be encrypted or decrypted. The error is fatal to the
+/// session.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CipherError {
-    /// Longer than one Noise message.
+    /// The message is longer than one Noise message may be.
     #[error("the message has {len} bytes, the limit is {max}")]
     Large {
-        /// Length found, in bytes.
+        /// The length of the message, in bytes.
         len: usize,
         /// The limit, in bytes.
         max: usize,
     },
-    /// Changed, repeated, moved, or not of this session.
+    /// The message was modified, repeated or reordered, or belongs to another session.
     #[error("message {nonce} of the session does not decrypt")]
     Tampered {
-        /// The message's place, from 0.
+        /// The number of the message in this direction of the session, counted from 0.
         nonce: u64,
     },
 }
 
-/// Encrypts one direction of a session.
+/// The cipher that encrypts the outgoing messages of a session.
 pub struct SendCipher {
     state: Arc<StatelessTransportState>,
     nonce: u64,
 }
 
 impl SendCipher {
-    /// The next message with `plaintext`, of at most [`NOISE_BODY_BYTES_MAX`] bytes.
+    /// Encrypts `plaintext` as the next message of the session.
+    ///
+    /// Fails with `TooLarge` if `plaintext` is longer than [`NOISE_BODY_BYTES_MAX`] bytes.
     pub fn encrypt(&mut self, plaintext: &[u8]) -> Result<Vec<u8>, CipherError> {
         let len = plaintext.len();
         if len > NOISE_BODY_BYTES_MAX {
@@ -204,14 +218,17 @@ impl fmt::Debug for SendCipher {
     }
 }
 
-/// Decrypts one direction of a session.
+/// The cipher that decrypts the incoming messages of a session.
 pub struct ReceiveCipher {
     state: Arc<StatelessTransportState>,
     nonce: u64,
 }
 
 impl ReceiveCipher {
-    /// The plain text of the next message.
+    /// Decrypts the next message of the session.
+    ///
+    /// Fails with `TooLarge` if the message is too long, and with `Tampered` if it was modified or
+    /// is not the next message that the peer sent.
     pub fn decrypt(&mut self, message: &[u8]) -> Result<Vec<u8>, CipherError> {
         let len = message.len();
         if len > NOISE_MESSAGE_BYTES_MAX {

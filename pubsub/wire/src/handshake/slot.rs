@@ -1,59 +1,61 @@
-//! A place in the queue of minions that want to attach: what a master says instead of a handshake
-//! when too many come at once.
+//! Admission control for handshakes. If too many minions connect at once, the master replies to a
+//! hello with a time slot, which tells the minion when to come back.
 //!
 //! ```text
-//!   minion ── hello ─────────────▶ master     over its rate: before any cryptography
-//!          ◀── slot: in N ms, ticket ──       and the connection is over
+//!   minion ── hello ────────────────▶ master   over its rate limit; it does no cryptography
+//!          ◀── slot: N ms, ticket ───          the connection is closed
 //!          …  N ms …
-//!          ── hello · ticket ────▶            at its slot it goes before minions without a ticket
+//!          ── hello · ticket ───────▶          served before minions without a ticket
 //! ```
 //!
-//! A slot is no error: a minion that holds one has been counted, and comes back once. What travels
-//! here is not encrypted and proves nothing; a stolen ticket opens one handshake, which the thief
-//! could have asked for anyway.
+//! A slot is not an error. The master has reserved capacity for the minion, which comes back once.
+//! Slots and tickets are not encrypted and prove nothing. A stolen ticket allows one handshake,
+//! which the thief could have requested anyway.
 //!
-//! **Invariants.** A slot is shorter than every second message of a handshake, so the two are never
-//! mistaken for each other. A ticket is shown only to the address that gave it.
+//! A slot message is shorter than any second handshake message, so the two cannot be confused. A
+//! minion presents a ticket only to the address that issued it.
 
 use crate::handshake::SESSION_VERSION;
 
-/// Longest wait that a minion obeys, in milliseconds. A forged slot costs no more than that.
+/// The longest time that a minion waits for a handshake slot, in milliseconds. It limits the delay
+/// that a forged slot can cause.
 pub const SLOT_WAIT_MS_MAX: u32 = 60_000;
 
-/// Length of a ticket, in bytes.
+/// The length of an encoded ticket, in bytes.
 const TICKET_BYTES: usize = 24;
 
-/// Length of a slot, in bytes: a mark, the wait, the ticket. A handshake's second message has two
-/// keys and a tag at least.
+/// The length of a slot message, in bytes: a marker byte, the wait and the ticket. It is shorter
+/// than a second handshake message, which has at least two keys and a tag.
 const SLOT_BYTES: usize = 1 + 4 + TICKET_BYTES;
 
-/// First byte of a slot.
+/// The first byte of a slot message.
 const SLOT_MARK: u8 = 0x51;
 
-/// Length of the ephemeral key in front of a hello's payload, in bytes.
+/// The length of the ephemeral key that precedes the payload of a minion's hello, in bytes.
 const EPHEMERAL_BYTES: usize = 32;
 
-/// Stands for a reserved place. Good once, at the master that gave it, until it starts again.
+/// A minion's reservation for a handshake at a busy master. It is valid once, only at the master
+/// that issued it, and only until that master restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ticket {
-    /// The place's number; 0 is none.
+    /// The number of the reservation. On the wire, 0 means that there is no ticket.
     pub number: u64,
-    /// Random, so that a peer cannot guess another's ticket.
+    /// Random bytes that keep a peer from guessing another minion's ticket.
     pub secret: [u8; 16],
 }
 
-/// When to come again.
+/// A busy master's reply to a hello, which tells the minion when to connect again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Slot {
-    /// In so many milliseconds.
+    /// The time to wait before connecting again, in milliseconds.
     pub wait_ms: u32,
-    /// To be shown then. Without one, nothing was reserved: the queue is full, and the minion
-    /// starts over next time.
+    /// The ticket to present in the next hello. `None` means that the master's queue is full and
+    /// nothing was reserved, so the minion starts over next time.
     pub ticket: Option<Ticket>,
 }
 
 impl Ticket {
-    /// What follows the version in a hello.
+    /// Encodes the ticket. In a hello, these bytes follow the protocol version.
     #[must_use]
     pub fn to_bytes(self) -> [u8; TICKET_BYTES] {
         let mut bytes = [0; TICKET_BYTES];
@@ -62,7 +64,8 @@ impl Ticket {
         bytes
     }
 
-    /// Reads what [`Ticket::to_bytes`] wrote.
+    /// Decodes the output of [`Ticket::to_bytes`]. Returns `None` if the number is 0, which means
+    /// that there is no ticket.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; TICKET_BYTES]) -> Option<Self> {
         let (number, secret) = bytes.split_first_chunk::<8>()?;
@@ -71,17 +74,20 @@ impl Ticket {
         (number != 0).then_some(Self { number, secret })
     }
 
-    /// The ticket in a minion's first message. Costs nothing: the message is neither decrypted nor
-    /// believed.
+    /// Extracts the ticket from a minion's first handshake message, or returns `None` if it has
+    /// none. This is cheap because it needs no cryptography. The ticket is not validated.
     #[must_use]
     pub fn in_hello(message: &[u8]) -> Option<Self> {
         let (version, ticket) = message.get(EPHEMERAL_BYTES..)?.split_first()?;
-        Self::from_bytes(ticket.try_into().ok()?).filter(|_| *version == SESSION_VERSION)
+        if *version != SESSION_VERSION {
+            return None;
+        }
+        Self::from_bytes(ticket.try_into().ok()?)
     }
 }
 
 impl Slot {
-    /// The master's answer to a hello that comes too early.
+    /// Encodes the slot as the message that the master sends instead of its handshake reply.
     #[must_use]
     pub fn to_bytes(self) -> [u8; SLOT_BYTES] {
         let mut bytes = [0; SLOT_BYTES];
@@ -93,16 +99,19 @@ impl Slot {
         bytes
     }
 
-    /// Whether a master's first message is a slot. The wait is never longer than
-    /// [`SLOT_WAIT_MS_MAX`].
+    /// Decodes a master's first message as a slot, or returns `None` if it is not one. The wait is
+    /// capped at [`SLOT_WAIT_MS_MAX`].
     #[must_use]
     pub fn from_bytes(message: &[u8]) -> Option<Self> {
         let bytes: &[u8; SLOT_BYTES] = message.try_into().ok()?;
         let (mark, rest) = bytes.split_first()?;
+        if *mark != SLOT_MARK {
+            return None;
+        }
+
         let (wait, ticket) = rest.split_first_chunk::<4>()?;
         let wait_ms = u32::from_be_bytes(*wait).min(SLOT_WAIT_MS_MAX);
-        (*mark == SLOT_MARK)
-            .then_some(Self { wait_ms, ticket: Ticket::from_bytes(ticket.try_into().ok()?) })
+        Some(Self { wait_ms, ticket: Ticket::from_bytes(ticket.try_into().ok()?) })
     }
 }
 
@@ -120,18 +129,20 @@ mod tests {
         assert_eq!(slot.to_bytes().as_slice(), frozen);
         assert_eq!(Slot::from_bytes(&frozen), Some(slot));
 
-        let full = Slot { wait_ms: 9, ticket: None };
-        assert_eq!(Slot::from_bytes(&full.to_bytes()), Some(full), "no ticket");
-        let ages = Slot { wait_ms: u32::MAX, ticket: None };
+        let queue_full = Slot { wait_ms: 9, ticket: None };
+        assert_eq!(Slot::from_bytes(&queue_full.to_bytes()), Some(queue_full), "no ticket");
+        let longest_wait = Slot { wait_ms: u32::MAX, ticket: None };
         assert_eq!(
-            Slot::from_bytes(&ages.to_bytes()).map(|slot| slot.wait_ms),
+            Slot::from_bytes(&longest_wait.to_bytes()).map(|slot| slot.wait_ms),
             Some(SLOT_WAIT_MS_MAX)
         );
     }
 
     proptest! {
         #[test]
-        fn nothing_else_is_a_slot_or_a_ticket(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn only_well_formed_bytes_decode_as_a_slot_or_ticket(
+            bytes in proptest::collection::vec(any::<u8>(), 0..200),
+        ) {
             if let Some(slot) = Slot::from_bytes(&bytes) {
                 prop_assert_eq!((bytes.len(), bytes[0]), (SLOT_BYTES, SLOT_MARK));
                 prop_assert!(slot.wait_ms <= SLOT_WAIT_MS_MAX);

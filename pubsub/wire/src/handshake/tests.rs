@@ -1,10 +1,12 @@
-//! Genuine peers complete the handshake; all others are refused with a reason.
+//! Tests that genuine peers complete the handshake, and that all others are rejected with the right
+//! error.
 
 use super::*;
 use crate::id::MasterId;
 use parking_lot::Mutex;
 
-/// Counts up, so that two draws differ and two runs agree.
+/// A deterministic source of entropy. Successive calls give different bytes, but the same seed
+/// gives the same sequence.
 struct Counting(Mutex<u8>);
 
 impl Entropy for Counting {
@@ -36,6 +38,8 @@ fn certificate(identity: &Identity, generation: u64, ca: &Identity) -> Signed<Ce
     Signed::new(&certificate, ca)
 }
 
+/// The keys of a CA, a master and a minion, and the minion's id. The master's certificate and the
+/// minion's lowest accepted generation are both 3.
 struct World {
     ca: Identity,
     master: Identity,
@@ -70,13 +74,13 @@ impl World {
         Responder::new(self.master.clone(), certificate, self.ca.public_key(), &entropy(22))
     }
 
-    /// What the minion says to `responder`.
+    /// Runs the first two messages of a handshake, and returns whether the minion (`initiator`)
+    /// accepts the master (`responder`).
     fn verdict(
         &self,
-        initiator: Initiator,
+        mut initiator: Initiator,
         mut responder: Responder,
     ) -> Result<ProvenMaster, HandshakeError> {
-        let mut initiator = initiator;
         let hello = initiator.hello().expect("hello");
         let answer = responder.handle_hello(&hello).expect("answer");
         initiator.handle_answer(&answer).map(|(_, established)| established.peer)
@@ -85,19 +89,20 @@ impl World {
 
 #[test]
 fn the_right_pair_comes_together_and_talks_both_ways() {
-    let world = world();
-    let mut initiator = world.initiator();
-    let mut responder = world.responder();
+    let peers = world();
+    let mut initiator = peers.initiator();
+    let mut responder = peers.responder();
     let hello = initiator.hello().expect("hello");
     let answer = responder.handle_hello(&hello).expect("answer");
     let (proof, mut minion) = initiator.handle_answer(&answer).expect("master accepted");
     let mut master = responder.handle_proof(&proof).expect("minion accepted");
+
     assert_eq!(
         master.peer,
-        ProvenMinion { minion: world.id.clone(), public_key: world.minion.public_key() }
+        ProvenMinion { minion: peers.id.clone(), public_key: peers.minion.public_key() }
     );
-    assert_eq!(minion.peer.certificate.public_key, world.master.public_key());
-    assert_eq!(minion.peer.ca, world.ca.public_key());
+    assert_eq!(minion.peer.certificate.public_key, peers.master.public_key());
+    assert_eq!(minion.peer.ca, peers.ca.public_key());
 
     for text in [b"one".as_slice(), b"", &[7; NOISE_BODY]] {
         let up = minion.sender.encrypt(text).expect("encrypt");
@@ -111,10 +116,10 @@ const NOISE_BODY: usize = crate::limits::NOISE_BODY_BYTES_MAX;
 
 #[test]
 fn the_same_entropy_gives_the_same_bytes() {
-    let world = world();
+    let peers = world();
     let run = || {
-        let mut initiator = world.initiator();
-        let mut responder = world.responder();
+        let mut initiator = peers.initiator();
+        let mut responder = peers.responder();
         let hello = initiator.hello().expect("hello");
         let answer = responder.handle_hello(&hello).expect("answer");
         let (proof, _) = initiator.handle_answer(&answer).expect("accepted");
@@ -125,12 +130,13 @@ fn the_same_entropy_gives_the_same_bytes() {
 
 #[test]
 fn a_message_of_a_session_passes_once_and_in_order() {
-    let world = world();
-    let mut initiator = world.initiator();
-    let mut responder = world.responder();
+    let peers = world();
+    let mut initiator = peers.initiator();
+    let mut responder = peers.responder();
     let answer = responder.handle_hello(&initiator.hello().expect("hello")).expect("answer");
     let (proof, mut minion) = initiator.handle_answer(&answer).expect("accepted");
     let mut master = responder.handle_proof(&proof).expect("accepted");
+
     let first = minion.sender.encrypt(b"first").expect("encrypt");
     let second = minion.sender.encrypt(b"second").expect("encrypt");
     assert_eq!(master.receiver.decrypt(&second), Err(CipherError::Tampered { nonce: 0 }), "moved");
@@ -148,86 +154,92 @@ fn a_message_of_a_session_passes_once_and_in_order() {
 
 #[test]
 fn a_master_of_another_ca_is_refused() {
-    let world = world();
+    let peers = world();
     let other = Identity::from_seed([9; 32]);
-    let certificate = certificate(&world.master, 3, &other);
+    let certificate = certificate(&peers.master, 3, &other);
     let responder =
-        Responder::new(world.master.clone(), certificate, other.public_key(), &entropy(22));
-    let expected = world.ca.public_key().fingerprint();
+        Responder::new(peers.master.clone(), certificate, other.public_key(), &entropy(22));
+    let expected = peers.ca.public_key().fingerprint();
     let found = other.public_key().fingerprint();
     assert_eq!(
-        world.verdict(world.initiator(), responder).err(),
+        peers.verdict(peers.initiator(), responder).err(),
         Some(HandshakeError::WrongCa { expected, found })
     );
 }
 
 #[test]
 fn a_certificate_that_the_ca_did_not_sign_is_refused() {
-    let world = world();
-    let self_made = certificate(&world.master, 3, &Identity::from_seed([9; 32]));
+    let peers = world();
+    let self_made = certificate(&peers.master, 3, &Identity::from_seed([9; 32]));
     let responder =
-        Responder::new(world.master.clone(), self_made, world.ca.public_key(), &entropy(22));
+        Responder::new(peers.master.clone(), self_made, peers.ca.public_key(), &entropy(22));
     let expect = HandshakeError::NotCertified(SignatureError::Forged);
-    assert_eq!(world.verdict(world.initiator(), responder).err(), Some(expect));
+    assert_eq!(peers.verdict(peers.initiator(), responder).err(), Some(expect));
 }
 
 #[test]
 fn a_stolen_certificate_does_not_help_without_its_key() {
-    let world = world();
+    let peers = world();
     let thief = Identity::from_seed([66; 32]);
-    let certificate = certificate(&world.master, 3, &world.ca);
-    let responder = Responder::new(thief, certificate, world.ca.public_key(), &entropy(22));
+    let certificate = certificate(&peers.master, 3, &peers.ca);
+    let responder = Responder::new(thief, certificate, peers.ca.public_key(), &entropy(22));
     let expect =
-        HandshakeError::Forged { role: "master", claimed: world.master.public_key().fingerprint() };
-    assert_eq!(world.verdict(world.initiator(), responder).err(), Some(expect));
+        HandshakeError::Forged { role: "master", claimed: peers.master.public_key().fingerprint() };
+    assert_eq!(peers.verdict(peers.initiator(), responder).err(), Some(expect));
 }
 
 #[test]
 fn another_cluster_and_a_fenced_generation_are_refused() {
-    let world = world();
+    let peers = world();
+
+    // The master belongs to another cluster of the same generation.
     let elsewhere = ClusterId::from_bytes([6; 16]);
-    let expectation = Expectation { cluster: Some(elsewhere), ..world.expectation() };
+    let expectation = Expectation { cluster: Some(elsewhere), ..peers.expectation() };
     let initiator =
-        Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
+        Initiator::new(peers.minion.clone(), peers.id.clone(), expectation, &entropy(11));
     let expect = HandshakeError::WrongCluster { expected: elsewhere, found: cluster() };
-    assert_eq!(world.verdict(initiator, world.responder()).err(), Some(expect));
+    assert_eq!(peers.verdict(initiator, peers.responder()).err(), Some(expect));
 
-    // A cluster that was restored from ours has a higher generation; its master list decides, and
-    // comes later.
+    // A master of another cluster with a higher generation passes, because its cluster may have
+    // been restored from the minion's. Its master list is checked later.
     let expectation =
-        Expectation { cluster: Some(elsewhere), generation_min: 2, ..world.expectation() };
+        Expectation { cluster: Some(elsewhere), generation_min: 2, ..peers.expectation() };
     let initiator =
-        Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
-    assert!(world.verdict(initiator, world.responder()).is_ok(), "it may be a successor");
+        Initiator::new(peers.minion.clone(), peers.id.clone(), expectation, &entropy(11));
+    assert!(peers.verdict(initiator, peers.responder()).is_ok(), "it may be a successor");
 
-    let expectation = Expectation { generation_min: 4, ..world.expectation() };
+    // The master's certificate is older than the lowest generation that the minion accepts.
+    let expectation = Expectation { generation_min: 4, ..peers.expectation() };
     let initiator =
-        Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
+        Initiator::new(peers.minion.clone(), peers.id.clone(), expectation, &entropy(11));
     let expect = HandshakeError::OldGeneration { lowest: 4, found: 3 };
-    assert_eq!(world.verdict(initiator, world.responder()).err(), Some(expect));
+    assert_eq!(peers.verdict(initiator, peers.responder()).err(), Some(expect));
 
-    let expectation = Expectation { cluster: None, ..world.expectation() };
+    // The minion has not learned its cluster's id yet.
+    let expectation = Expectation { cluster: None, ..peers.expectation() };
     let initiator =
-        Initiator::new(world.minion.clone(), world.id.clone(), expectation, &entropy(11));
+        Initiator::new(peers.minion.clone(), peers.id.clone(), expectation, &entropy(11));
     assert!(
-        world.verdict(initiator, world.responder()).is_ok(),
+        peers.verdict(initiator, peers.responder()).is_ok(),
         "a minion that does not know its cluster yet"
     );
 }
 
 #[test]
 fn a_minion_that_claims_a_foreign_key_is_refused() {
-    let world = world();
-    let mut responder = world.responder();
+    let peers = world();
+    let mut responder = peers.responder();
     let mut noise = Noise::initiator(&entropy(11));
     let answer = responder
         .handle_hello(&noise.write(1, &[SESSION_VERSION]).expect("hello"))
         .expect("answer");
     noise.read(2, &answer).expect("read");
+
+    // The thief signs with its own key, but presents the real minion's public key.
     let thief = Identity::from_seed([66; 32]);
     let signature = thief.sign(MINION_CONTEXT, &bound(&noise.hash(), noise.own_static()));
-    let claimed = world.minion.public_key();
-    let proof = MinionProof { minion: world.id.clone(), public_key: claimed, signature };
+    let claimed = peers.minion.public_key();
+    let proof = MinionProof { minion: peers.id.clone(), public_key: claimed, signature };
     let message = noise.write(3, &encode(&proof)).expect("write");
     let expect = HandshakeError::Forged { role: "minion", claimed: claimed.fingerprint() };
     assert_eq!(responder.handle_proof(&message).err(), Some(expect));
@@ -235,67 +247,75 @@ fn a_minion_that_claims_a_foreign_key_is_refused() {
 
 #[test]
 fn a_recorded_proof_is_worth_nothing_in_another_session() {
-    let world = world();
-    let mut initiator = world.initiator();
-    let mut responder = world.responder();
+    let peers = world();
+    let mut initiator = peers.initiator();
+    let mut responder = peers.responder();
     let hello = initiator.hello().expect("hello");
     let answer = responder.handle_hello(&hello).expect("answer");
     let (proof, _) = initiator.handle_answer(&answer).expect("accepted");
-    let certificate = certificate(&world.master, 3, &world.ca);
+
+    // Replay the minion's messages to a master with other random keys.
+    let certificate = certificate(&peers.master, 3, &peers.ca);
     let mut later =
-        Responder::new(world.master.clone(), certificate, world.ca.public_key(), &entropy(33));
+        Responder::new(peers.master.clone(), certificate, peers.ca.public_key(), &entropy(33));
     later.handle_hello(&hello).expect("a hello is anonymous");
     assert_eq!(later.handle_proof(&proof).err(), Some(HandshakeError::Tampered { step: 3 }));
 
+    // Replay the master's reply to a minion with other random keys.
     let mut fresh =
-        Initiator::new(world.minion.clone(), world.id.clone(), world.expectation(), &entropy(44));
+        Initiator::new(peers.minion.clone(), peers.id.clone(), peers.expectation(), &entropy(44));
     fresh.hello().expect("hello");
     assert_eq!(fresh.handle_answer(&answer).err(), Some(HandshakeError::Tampered { step: 2 }));
 }
 
 #[test]
 fn every_changed_byte_of_every_message_is_refused() {
-    let world = world();
-    let pristine = |bend: Option<(u8, usize)>| -> Result<[usize; 3], HandshakeError> {
-        let bent = |step: u8, mut message: Vec<u8>| {
-            if let Some((_, at)) = bend.filter(|(at_step, _)| *at_step == step) {
+    let peers = world();
+
+    // Runs a handshake and returns the lengths of its three messages. `flip` names a message, by
+    // its number, and the byte in it whose lowest bit is flipped in transit.
+    let run_handshake = |flip: Option<(u8, usize)>| -> Result<[usize; 3], HandshakeError> {
+        let transmit = |step: u8, mut message: Vec<u8>| {
+            if let Some((flipped_step, at)) = flip
+                && flipped_step == step
+            {
                 message[at] ^= 1;
             }
             message
         };
 
-        let mut initiator = world.initiator();
-        let mut responder = world.responder();
-        let hello = bent(1, initiator.hello()?);
-        let answer = bent(2, responder.handle_hello(&hello)?);
+        let mut initiator = peers.initiator();
+        let mut responder = peers.responder();
+        let hello = transmit(1, initiator.hello()?);
+        let answer = transmit(2, responder.handle_hello(&hello)?);
         let (proof, _) = initiator.handle_answer(&answer)?;
-        let proof = bent(3, proof);
+        let proof = transmit(3, proof);
         responder.handle_proof(&proof)?;
         Ok([hello.len(), answer.len(), proof.len()])
     };
 
-    let lengths = pristine(None).expect("untouched");
+    let lengths = run_handshake(None).expect("untouched");
     for (step, len) in (1..).zip(lengths) {
-        // The highest bit of an X25519 public key carries nothing, but bit 0 that is flipped here
-        // always counts.
+        // X25519 ignores the highest bit of a public key, but the lowest bit, which is flipped
+        // here, always matters.
         for at in (0..len).step_by(7).chain([len - 1]) {
-            assert!(pristine(Some((step, at))).is_err(), "message {step}, byte {at}");
+            assert!(run_handshake(Some((step, at))).is_err(), "message {step}, byte {at}");
         }
     }
 }
 
 #[test]
 fn another_version_and_rubbish_are_named() {
-    let world = world();
+    let peers = world();
     let mut noise = Noise::initiator(&entropy(11));
     let hello = noise.write(1, &[9]).expect("write");
-    assert_eq!(world.responder().handle_hello(&hello), Err(HandshakeError::Version { found: 9 }));
-    assert_eq!(world.responder().handle_hello(&[0; 5]), Err(HandshakeError::Tampered { step: 1 }));
+    assert_eq!(peers.responder().handle_hello(&hello), Err(HandshakeError::Version { found: 9 }));
+    assert_eq!(peers.responder().handle_hello(&[0; 5]), Err(HandshakeError::Tampered { step: 1 }));
     assert_eq!(
-        world.responder().handle_hello(&vec![0; NOISE_MESSAGE_BYTES_MAX + 1]),
+        peers.responder().handle_hello(&vec![0; NOISE_MESSAGE_BYTES_MAX + 1]),
         Err(HandshakeError::Tampered { step: 1 })
     );
 
     let empty = HandshakeError::Malformed { step: 1, cause: CodecError::Short };
-    assert_eq!(world.responder().handle_hello(&[0; 32]), Err(empty));
+    assert_eq!(peers.responder().handle_hello(&[0; 32]), Err(empty));
 }

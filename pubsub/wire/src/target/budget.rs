@@ -1,13 +1,14 @@
-//! The memory and the steps that one request may spend on parsing, compiling and matching its
-//! patterns.
+//! Limits on the CPU steps and the memory that one request may spend on parsing, compiling and
+//! matching its patterns.
 //!
-//! A step is about one comparison of a character: a few nanoseconds in a release build. Steps are
-//! counted, not timed, so the same input always gets the same answer, however busy the machine is.
+//! A step is about one character comparison, which takes a few nanoseconds in a release build.
+//! Counting steps instead of measuring time gives the same result for the same input, however busy
+//! the machine is.
 
 use crate::limits::{TARGET_MEMORY_BYTES_MAX, TARGET_STEPS_MAX};
 
-/// What is left to spend. One budget covers all patterns of a request and all minions that they are
-/// matched against.
+/// An allowance of CPU steps and memory for pattern matching. One budget covers all patterns of a
+/// request and all minions that they are matched against.
 #[derive(Debug)]
 pub struct Budget {
     steps: u64,
@@ -16,13 +17,13 @@ pub struct Budget {
     bytes_max: usize,
 }
 
-/// The limit of a [`Budget`] that the work would exceed.
+/// An error that names the limit of a [`Budget`] that pattern matching would exceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OverBudget {
-    /// The limit of steps.
+    /// The work needs more than this number of steps.
     #[error("more than {0} steps")]
     Steps(u64),
-    /// The limit of memory, in bytes.
+    /// The work needs more than this number of bytes of memory.
     #[error("more than {} KiB of memory", .0 / 1024)]
     Memory(usize),
 }
@@ -34,8 +35,8 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Returns the budget of one request. Spending all of it takes too long for the threads of an
-    /// async runtime.
+    /// Returns the budget for one whole request. Spending all of it takes too long to do on a
+    /// worker thread of an async runtime.
     pub const fn full() -> Self {
         Self::new(TARGET_STEPS_MAX, TARGET_MEMORY_BYTES_MAX)
     }
@@ -48,8 +49,8 @@ impl Budget {
 
     /// Returns a budget of about a millisecond, which is enough for `web-*` on 10,000 minions.
     ///
-    /// It is for a first attempt on the threads of a runtime. If it runs out, try again elsewhere
-    /// with [`Budget::full`].
+    /// Use it for a first attempt on a worker thread of an async runtime. If it runs out, try again
+    /// on a blocking thread with [`Budget::full`].
     pub const fn quick() -> Self {
         Self::new(250_000, 256 << 10)
     }
@@ -59,31 +60,34 @@ impl Budget {
         Self { steps: 0, steps_max, bytes: 0, bytes_max }
     }
 
-    /// Returns the steps that were spent, at most the limit.
+    /// Returns the number of steps spent so far, capped at the limit.
     pub fn steps(&self) -> u64 {
         self.steps.min(self.steps_max)
     }
 
-    /// Returns the bytes that compiled patterns were charged for.
+    /// Returns the memory charged so far for compiled patterns, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Spends `steps`. After a failure every further call fails too.
+    /// Charges `steps` to the budget.
+    ///
+    /// Fails if the total exceeds the limit of steps. Every later call then fails too.
     #[inline]
     pub fn spend(&mut self, steps: u64) -> Result<(), OverBudget> {
         self.steps = self.steps.saturating_add(steps);
         if self.steps > self.steps_max { Err(OverBudget::Steps(self.steps_max)) } else { Ok(()) }
     }
 
-    /// Charges for memory that stays in use until the request ends.
+    /// Charges for `bytes` of memory that stay in use until the request ends. Fails, without
+    /// charging, if they do not fit.
     pub(crate) fn keep(&mut self, bytes: usize) -> Result<(), OverBudget> {
         self.check_room(bytes)?;
         self.bytes += bytes;
         Ok(())
     }
 
-    /// Checks that there is room for temporary memory, without charging for it.
+    /// Checks that `bytes` of temporary memory fit into the budget, without charging for them.
     pub(crate) fn check_room(&self, bytes: usize) -> Result<(), OverBudget> {
         if bytes > self.bytes_max - self.bytes {
             Err(OverBudget::Memory(self.bytes_max))

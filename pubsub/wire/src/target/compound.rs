@@ -1,21 +1,25 @@
-//! Compound targets: words joined by `and`, `or`, `not` and parentheses.
+//! A recursive-descent parser for compound targets, which are terms joined by `and`, `or`, `not`
+//! and parentheses.
 //!
 //! ```text
-//!   any  := all { "or" all }
-//!   all  := not { "and" not | "not" … }        "a not b" means "a and not b", as in Salt
-//!   not  := { "not" } word
-//!   word := "(" any ")" | "G@" grain:glob | "E@" regex | "L@" id,id | "I@" key:glob | "J@" key:regex | glob
+//!   or   := and { "or" and }
+//!   and  := not { "and" not | "not" … }        "a not b" means "a and not b", as in Salt
+//!   not  := { "not" } term
+//!   term := "(" or ")" | glob | "G@" grain:glob | "E@" regex | "L@" id,id
+//!         | "I@" key:glob | "J@" key:regex
 //! ```
 //!
-//! Words are divided by white space. Parentheses may also touch a word: an opening one before it,
-//! and a closing one that has no opening one inside the same word, so that `(E@web-(a|b) or db*)`
-//! reads as people mean it. Only parentheses recurse, at most [`TARGET_DEPTH_MAX`] deep.
+//! Words are separated by whitespace, but a parenthesis may also touch a word. An opening
+//! parenthesis at the start of a word is split off. So is a closing one at its end, unless the same
+//! word opened it. This makes `(E@web-(a|b) or db*)` parse as intended. Only parentheses cause
+//! recursion, which is limited to [`TARGET_DEPTH_MAX`] levels.
 
 use super::{Compiler, Node, TargetError, shown};
 use crate::limits::TARGET_DEPTH_MAX;
 use std::collections::BTreeSet;
 
-/// Parses a compound expression.
+/// Parses a compound target into a tree of nodes. Fails on a syntax error or if the compiler's
+/// budget runs out.
 pub(super) fn parse(text: &str, compiler: Compiler<'_>) -> Result<Node, TargetError> {
     let words = words(text);
     compiler.budget.keep(words.capacity() * size_of::<Word<'_>>())?;
@@ -30,7 +34,7 @@ pub(super) fn parse(text: &str, compiler: Compiler<'_>) -> Result<Node, TargetEr
     }
 }
 
-/// A word and where it begins, in characters from 1.
+/// A token of a compound target, with its position in characters, counted from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Word<'a> {
     text: &'a str,
@@ -43,37 +47,42 @@ impl Word<'_> {
     }
 }
 
-/// Divides the expression.
+/// Splits a compound target into words at whitespace. Grouping parentheses become words of their
+/// own.
 fn words(text: &str) -> Vec<Word<'_>> {
-    let mut out = Vec::new();
+    let mut tokens = Vec::new();
     let mut position = 1;
     for piece in text.split_inclusive(char::is_whitespace) {
         let mut word = piece.trim_end();
         let mut at = position;
+
+        // Split off the opening parentheses at the start.
         while let Some(rest) = word.strip_prefix('(') {
-            out.push(Word { text: "(", position: at });
+            tokens.push(Word { text: "(", position: at });
             word = rest;
             at += 1;
         }
 
         let body = &word[..unopened(word)];
         if !body.is_empty() {
-            out.push(Word { text: body, position: at });
+            tokens.push(Word { text: body, position: at });
         }
 
+        // Each remaining character is a closing parenthesis that ends a group.
         at += body.chars().count();
         for closing in word[body.len()..].split_inclusive(')') {
-            out.push(Word { text: closing, position: at });
+            tokens.push(Word { text: closing, position: at });
             at += closing.chars().count();
         }
 
         position += piece.chars().count();
     }
 
-    out
+    tokens
 }
 
-/// Length of `word` without the closing parentheses at its end that it has not opened itself.
+/// Returns the length of `word` in bytes, without the trailing `)` characters that close a group. A
+/// `)` that is escaped, or whose `(` is in the same word, belongs to the word.
 fn unopened(word: &str) -> usize {
     let body = word.trim_end_matches(')');
     let mut open = 0_usize;
@@ -90,15 +99,17 @@ fn unopened(word: &str) -> usize {
     (body.len() + open + usize::from(escaped)).min(word.len())
 }
 
+/// The state of parsing one compound target.
 struct Parser<'a, 'b> {
     compiler: Compiler<'b>,
     words: &'a [Word<'a>],
+    /// The index of the next word.
     at: usize,
-    /// Positions of the parentheses that are open.
+    /// The positions of the parentheses that are currently open.
     open: Vec<usize>,
 }
 
-/// What can begin an operand.
+/// A description of the words that can begin an operand, for error messages.
 const OPERAND: &str = "a glob, G@, E@, L@, 'not' or '('";
 
 impl<'a> Parser<'a, '_> {
@@ -106,12 +117,14 @@ impl<'a> Parser<'a, '_> {
         self.words.get(self.at).copied()
     }
 
+    /// Consumes the next word if it equals `text`, and returns whether it did.
     fn take_if(&mut self, text: &str) -> bool {
         let found = self.peek().is_some_and(|word| word.text == text);
         self.at += usize::from(found);
         found
     }
 
+    /// Parses one or more operands joined by `or`.
     fn any(&mut self) -> Result<Node, TargetError> {
         let mut nodes = vec![self.all()?];
         while self.take_if("or") {
@@ -120,6 +133,7 @@ impl<'a> Parser<'a, '_> {
         Ok(single(merge_ids(nodes), Node::Any))
     }
 
+    /// Parses one or more operands joined by `and`. As in Salt, `a not b` means `a and not b`.
     fn all(&mut self) -> Result<Node, TargetError> {
         let mut nodes = vec![self.not()?];
         while self.take_if("and") || self.peek().is_some_and(|word| word.text == "not") {
@@ -128,6 +142,7 @@ impl<'a> Parser<'a, '_> {
         Ok(single(merge_excluded_ids(nodes), Node::All))
     }
 
+    /// Parses a term with any number of `not`s before it.
     fn not(&mut self) -> Result<Node, TargetError> {
         let mut negated = false;
         while self.take_if("not") {
@@ -137,12 +152,13 @@ impl<'a> Parser<'a, '_> {
         Ok(if negated { Node::Not(Box::new(node)) } else { node })
     }
 
+    /// Parses a single term or a group in parentheses.
     fn word(&mut self) -> Result<Node, TargetError> {
         let Some(word) = self.peek() else { return Err(self.ended(OPERAND)) };
         self.at += 1;
 
-        // The node is held in a vector that grows by doubling, and is copied once when ids are
-        // merged.
+        // Charge for four nodes, because the vector that holds the node grows by doubling and is
+        // copied once when ids are merged.
         self.compiler.budget.keep(4 * size_of::<Node>())?;
         match word.text {
             "(" => self.parenthesis(word.position),
@@ -151,6 +167,7 @@ impl<'a> Parser<'a, '_> {
         }
     }
 
+    /// Parses the rest of a group whose opening parenthesis is at `position`.
     fn parenthesis(&mut self, position: usize) -> Result<Node, TargetError> {
         if self.open.len() == TARGET_DEPTH_MAX {
             return Err(TargetError::Deep { position });
@@ -169,7 +186,7 @@ impl<'a> Parser<'a, '_> {
         }
     }
 
-    /// The expression ended where something was due.
+    /// Returns the error for an expression that ends where `expected` should follow.
     fn ended(&self, expected: &'static str) -> TargetError {
         match self.words.last() {
             Some(last) => TargetError::Unfinished {
@@ -182,8 +199,8 @@ impl<'a> Parser<'a, '_> {
     }
 }
 
-/// Turns `a or b or c` into one set of ids, so that thousands of them cost one lookup for each
-/// minion.
+/// Merges the literal ids among the operands of an `or` into one set, so that thousands of them
+/// cost one lookup for each minion.
 fn merge_ids(nodes: Vec<Node>) -> Vec<Node> {
     let mut ids = BTreeSet::new();
     let mut merged = Vec::new();
@@ -197,8 +214,8 @@ fn merge_ids(nodes: Vec<Node>) -> Vec<Node> {
     merged
 }
 
-/// Turns `not a and not b` into one set of ids. It comes first, so that the grains of an excluded
-/// minion are never matched.
+/// Merges the negated literal ids among the operands of an `and`, as in `not a and not b`, into one
+/// set. The set comes first, so that the grains of an excluded minion are never matched.
 fn merge_excluded_ids(nodes: Vec<Node>) -> Vec<Node> {
     let mut ids = BTreeSet::new();
     let mut merged = Vec::new();
@@ -219,7 +236,7 @@ fn merge_excluded_ids(nodes: Vec<Node>) -> Vec<Node> {
     merged
 }
 
-/// One node stays itself.
+/// Combines `nodes` with `join`, or returns the node itself if there is only one.
 fn single(mut nodes: Vec<Node>, join: fn(Vec<Node>) -> Node) -> Node {
     match nodes.pop() {
         Some(node) if nodes.is_empty() => node,
@@ -231,7 +248,8 @@ fn single(mut nodes: Vec<Node>, join: fn(Vec<Node>) -> Node) -> Node {
     }
 }
 
-/// Reads one word that is neither an operator nor a parenthesis.
+/// Compiles a word that is neither an operator nor a parenthesis. The word is either a glob or a
+/// matcher's letter, `@` and a pattern.
 fn operand(word: Word<'_>, compiler: &mut Compiler<'_>) -> Result<Node, TargetError> {
     let Word { text, position } = word;
     let mut chars = text.chars();

@@ -1,5 +1,5 @@
-//! What targets and the patterns of tokens may cost: hostile ones are refused within the budget,
-//! and large honest ones fit it.
+//! Tests of the cost limits on targets and on the patterns in a token's permissions. Hostile
+//! patterns must be rejected within the budget, and large legitimate ones must fit.
 
 use crate::access::{AccessError, CallPattern, Denied, Grant, Role};
 use crate::function::Invocation;
@@ -8,18 +8,20 @@ use crate::target::{Budget, Target, TargetError, TargetKind};
 use crate::{Map, MinionId};
 use serde_json::json;
 
-/// What the compiler of one regular expression may take beside the budget, in bytes.
+/// The memory that compiling one regular expression may use on top of the budget, in bytes.
 const COMPILER_BYTES: usize = 4 << 20;
 
 fn compound(expression: String) -> Target {
     Target { kind: TargetKind::Compound, expression }
 }
 
-/// Returns the longest target that joins copies of `word` with `or`.
+/// Returns a compound target that joins as many copies of `word` with `or` as the length limit
+/// allows.
 fn filled(word: &str) -> Target {
     compound(vec![word; (TARGET_BYTES_MAX + 4) / (word.len() + 4)].join(" or "))
 }
 
+/// Joins `word(0)` to `word(count - 1)` with `separator`.
 fn joined(count: usize, separator: &str, word: impl Fn(usize) -> String) -> String {
     (0..count).map(word).collect::<Vec<_>>().join(separator)
 }
@@ -34,8 +36,9 @@ fn map(value: serde_json::Value) -> Map {
 
 #[test]
 fn no_target_takes_more_memory_than_the_budget() {
-    let wide: String = ('\u{4e00}'..).step_by(2).take(10_000).collect();
-    let refused = [
+    // These targets must be rejected as too expensive.
+    let many_cjk_chars: String = ('\u{4e00}'..).step_by(2).take(10_000).collect();
+    let too_expensive = [
         filled(r"J@a:::::::::::::::\w{19}"),
         filled(r"E@(?u)\w{19}"),
         filled("E@a{9999}"),
@@ -43,17 +46,18 @@ fn no_target_takes_more_memory_than_the_budget() {
         filled(&format!("G@a:::::::::::::::{}", "?".repeat(1000))),
         compound(format!("E@(?u){}", r"\w".repeat(10_000))),
         compound(format!("E@(?i){}", r"\p{Any}".repeat(100))),
-        compound(format!("E@[{wide}]")),
+        compound(format!("E@[{many_cjk_chars}]")),
         compound(format!("E@({}){{9999}}", ["abcdefgh"; 2000].join("|"))),
         compound("E@((((a{9999}){9999}){9999}){9999}){9999}".into()),
     ];
 
-    let either =
+    // These may compile or be rejected, as long as they stay within the memory limit.
+    let borderline =
         ["a", "?", "L@a", "E@a", "G@a:b", "(not a)", "[a]*[a]*[a]", &"[".repeat(1000)].map(filled);
     let regexes = ["a", ".", "a|", "()", "a*", "[ab]", r"\b", "(?i)a", "ä"]
         .map(|piece| compound(format!("E@{}", piece.repeat(43_000 / piece.len()))));
 
-    for (number, target) in refused.iter().chain(&either).chain(&regexes).enumerate() {
+    for (number, target) in too_expensive.iter().chain(&borderline).chain(&regexes).enumerate() {
         let mut error = None;
         let peak =
             allocation_counter::measure(|| error = target.job_matcher(&mut Budget::full()).err())
@@ -66,7 +70,7 @@ fn no_target_takes_more_memory_than_the_budget() {
 
         let is_too_expensive = matches!(error, Some(TargetError::Cost(_)));
         assert!(
-            is_too_expensive || (error.is_none() && number >= refused.len()),
+            is_too_expensive || (error.is_none() && number >= too_expensive.len()),
             "{target:.40}: {error:?}"
         );
     }
@@ -98,6 +102,8 @@ fn a_spent_budget_is_an_error_even_under_not() {
 #[test]
 fn large_honest_targets_fit_the_budget_on_ten_thousand_minions() {
     let grains = map(json!({"os": "Debian", "roles": ["web", "cache"], "rack": "r999"}));
+
+    // Each case is a target and the number of the 10,000 minions that it must select.
     for (expression, expect) in [
         (format!("L@{}", joined(2_900, ",", |n| id(n).to_string())), 2_900),
         (joined(2_500, " or ", |n| id(n).to_string()), 2_500),
@@ -115,14 +121,14 @@ fn large_honest_targets_fit_the_budget_on_ten_thousand_minions() {
         let matcher =
             target.matcher(&mut budget).unwrap_or_else(|error| panic!("{target:.40}: {error}"));
 
-        let mut meant = 0;
+        let mut selected = 0;
         for number in 0..10_000 {
             let matches = matcher.matches(&id(number), &grains, &mut budget);
-            meant += usize::from(matches.unwrap_or_else(|over| panic!("{target:.40}: {over}")));
+            selected += usize::from(matches.unwrap_or_else(|over| panic!("{target:.40}: {over}")));
         }
 
         println!("{target:.40}: {} steps, {} bytes", budget.steps(), budget.bytes());
-        assert_eq!(meant, expect, "{target:.40}");
+        assert_eq!(selected, expect, "{target:.40}");
     }
 }
 
@@ -146,6 +152,8 @@ fn stored_targets_add_up_in_the_budget_of_their_reader() {
     assert!((1..100).contains(&compiled), "{compiled}");
 }
 
+/// Returns an operator's permissions to run `test.arg` on `targets`, with arguments that match
+/// `argument_patterns`.
 fn operator(targets: Vec<String>, argument_patterns: &[&str]) -> Grant {
     let args = argument_patterns.iter().map(|pattern| (*pattern).to_owned()).collect();
     let calls = vec![CallPattern { function: "test.arg".into(), args, kwargs: Default::default() }];

@@ -1,19 +1,19 @@
-//! Globs with the meaning of Python's `fnmatch.fnmatchcase`, which is what Salt's operators have in
-//! their fingers.
+//! Globs with the semantics of Python's `fnmatch.fnmatchcase`, which Salt's operators are used to.
 //!
-//! `*` any text, `?` one character, `[seq]` one of, `[!seq]` none of; a `[` that is never closed
-//! stands for itself, a backslash has no special meaning, and nothing is special about dots or
-//! slashes.
+//! `*` matches any text and `?` any one character. `[seq]` matches one character in the set, and
+//! `[!seq]` one that is not in it. A `[` that is never closed matches itself. Backslashes, dots and
+//! slashes have no special meaning.
 //!
-//! The stars divide a glob into segments. The first segment has to fit the start of the text, and
-//! the last one its end. Each of the others is searched for from left to right, without going back.
-//! That takes linear time, unless such a segment has a `?` or a set: then it may take the length of
-//! the text times that of the segment.
+//! The stars split a glob into segments. The first segment must match the start of the text, and
+//! the last one its end. The others are searched for from left to right, without backtracking. That
+//! takes linear time, unless such a segment contains a `?` or a set. In that case it may take the
+//! length of the text times the length of the segment.
 
 use super::budget::{Budget, OverBudget};
 
-/// Steps to begin a search for plain text, and the bytes that it passes in one step.
+/// The budget steps charged for starting a substring search.
 const SEARCH_STEPS: u64 = 8;
+/// The number of bytes that a substring search scans for one budget step.
 const SEARCH_BYTES_PER_STEP: u64 = 4;
 
 /// A parsed glob.
@@ -28,33 +28,38 @@ pub struct Glob {
 /// A part of a glob without a star.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Segment {
+    /// Literal text without wildcards.
     Text(String),
+    /// A sequence with at least one `?` or set.
     Tokens(Vec<Token>),
 }
 
+/// An element of a glob that matches exactly one character.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Token {
-    /// Any one character.
+    /// A `?`, which matches any character.
     One,
-    /// This character.
+    /// A literal character.
     Char(char),
-    /// One character inside (or, negated, outside) these inclusive ranges.
+    /// A set such as `[a-z]`, which matches a character inside these inclusive ranges, or outside
+    /// them if it is negated.
     Set { negated: bool, ranges: Vec<(char, char)> },
 }
 
 impl Glob {
-    /// Parses `pattern`; every text is a glob.
+    /// Parses `pattern`. This cannot fail, because every string is a valid glob.
     pub fn new(pattern: &str) -> Self {
         let chars: Vec<char> = pattern.chars().collect();
         let mut segments = Vec::new();
         let mut tokens = Vec::new();
 
-        // Once a `[` has found no `]`, no later one searches again.
+        // Once a `[` has no closing `]`, no later `[` can have one, so do not search again.
         let mut may_close = true;
         let mut at = 0;
         while let Some(&c) = chars.get(at) {
             at += 1;
             match c {
+                // Consecutive stars mean the same as one star.
                 '*' if tokens.is_empty() && !segments.is_empty() => {}
                 '*' => segments.push(Segment::new(std::mem::take(&mut tokens))),
                 '?' => tokens.push(Token::One),
@@ -80,6 +85,8 @@ impl Glob {
     }
 
     /// Parses `pattern` and charges `budget` for the work and the memory.
+    ///
+    /// Fails if that exceeds the budget.
     pub fn new_within(pattern: &str, budget: &mut Budget) -> Result<Self, OverBudget> {
         budget.spend(8 * pattern.len() as u64)?;
         let glob = Self::new(pattern);
@@ -87,15 +94,17 @@ impl Glob {
         Ok(glob)
     }
 
-    /// Returns whether all of `text` fits, without a limit on the steps.
+    /// Returns whether the glob matches all of `text`, without a limit on the steps.
     ///
-    /// Use it if the glob is trusted or [`Glob::steps_max`] was checked. Otherwise use
+    /// Use this only if the glob is trusted or [`Glob::steps_max`] was checked. Otherwise use
     /// [`Glob::matches_within`].
     pub fn matches(&self, text: &str) -> bool {
         self.matches_within(text, &mut Budget::new(u64::MAX, 0)) == Ok(true)
     }
 
-    /// Returns whether all of `text` fits. Fails if that takes more steps than `budget` has left.
+    /// Returns whether the glob matches all of `text`.
+    ///
+    /// Fails if that takes more steps than `budget` has left.
     pub fn matches_within(&self, text: &str, budget: &mut Budget) -> Result<bool, OverBudget> {
         let Some(rest) = self.head.strip_prefix(text, budget)? else { return Ok(false) };
         let Some((tail, middle)) = self.starred.split_last() else { return Ok(rest.is_empty()) };
@@ -108,13 +117,13 @@ impl Glob {
         Ok(true)
     }
 
-    /// Returns the most steps that matching any text of `len` bytes can take.
+    /// Returns an upper bound on the budget steps for matching any text of `len` bytes.
     pub fn steps_max(&self, len: usize) -> u64 {
         let len = len as u64;
         let searched = self.starred.split_last().map_or(&[][..], |(_, middle)| middle);
 
-        // The searches never go back, so each position of the text is a starting point for only one
-        // of them.
+        // The searches never backtrack, so each position of the text is a starting point for only
+        // one of them. The most expensive segment therefore bounds them all.
         let search_steps = |segment: &Segment| match segment {
             Segment::Text(_) => len / SEARCH_BYTES_PER_STEP,
             Segment::Tokens(_) => len * segment.steps(),
@@ -124,7 +133,7 @@ impl Glob {
         searching + self.segments().map(Segment::steps).sum::<u64>()
     }
 
-    /// Returns the only text that fits, if the glob has no wildcard.
+    /// Returns the glob's literal text, or `None` if it contains a wildcard.
     pub(super) fn as_text(&self) -> Option<&str> {
         match &self.head {
             Segment::Text(text) if self.starred.is_empty() => Some(text),
@@ -138,6 +147,7 @@ impl Glob {
 }
 
 impl Segment {
+    /// Builds a segment from `tokens`, as plain text if they are all literal characters.
     fn new(mut tokens: Vec<Token>) -> Self {
         let as_char = |token: &Token| if let Token::Char(c) = token { Some(*c) } else { None };
         if let Some(text) = tokens.iter().map(as_char).collect() {
@@ -147,7 +157,7 @@ impl Segment {
         Self::Tokens(tokens)
     }
 
-    /// Returns the most steps that one comparison takes.
+    /// Returns the maximum budget steps for comparing this segment at one position of a text.
     fn steps(&self) -> u64 {
         match self {
             Self::Text(text) => 1 + text.len() as u64 / 16,
@@ -155,6 +165,7 @@ impl Segment {
         }
     }
 
+    /// Returns the memory that the segment uses, in bytes.
     fn bytes(&self) -> usize {
         let heap = match self {
             Self::Text(text) => text.capacity(),
@@ -163,14 +174,17 @@ impl Segment {
         size_of::<Self>() + heap
     }
 
-    /// Returns the rest of `text` if it begins with this segment.
+    /// Returns the rest of `text` if it begins with this segment, or `None` if it does not. Fails
+    /// if `budget` runs out.
     fn strip_prefix<'a>(
         &self,
         text: &'a str,
         budget: &mut Budget,
     ) -> Result<Option<&'a str>, OverBudget> {
         match self {
-            Self::Text(own) => budget.spend(self.steps()).map(|()| text.strip_prefix(own.as_str())),
+            Self::Text(literal) => {
+                budget.spend(self.steps()).map(|()| text.strip_prefix(literal.as_str()))
+            }
             Self::Tokens(tokens) => {
                 let mut chars = text.chars();
                 for token in tokens {
@@ -183,14 +197,17 @@ impl Segment {
         }
     }
 
-    /// Returns the rest of `text` if it ends with this segment.
+    /// Returns the rest of `text` if it ends with this segment, or `None` if it does not. Fails if
+    /// `budget` runs out.
     fn strip_suffix<'a>(
         &self,
         text: &'a str,
         budget: &mut Budget,
     ) -> Result<Option<&'a str>, OverBudget> {
         match self {
-            Self::Text(own) => budget.spend(self.steps()).map(|()| text.strip_suffix(own.as_str())),
+            Self::Text(literal) => {
+                budget.spend(self.steps()).map(|()| text.strip_suffix(literal.as_str()))
+            }
             Self::Tokens(tokens) => {
                 let mut chars = text.chars();
                 for token in tokens.iter().rev() {
@@ -203,16 +220,17 @@ impl Segment {
         }
     }
 
-    /// Returns what follows the first occurrence of this segment in `text`.
+    /// Returns the part of `text` after the first occurrence of this segment, or `None` if there is
+    /// no occurrence. Fails if `budget` runs out.
     fn skip_past<'a>(
         &self,
         text: &'a str,
         budget: &mut Budget,
     ) -> Result<Option<&'a str>, OverBudget> {
         match self {
-            Self::Text(own) if own.len() > text.len() => Ok(None),
-            Self::Text(own) => {
-                let end = text.find(own.as_str()).map(|start| start + own.len());
+            Self::Text(literal) if literal.len() > text.len() => Ok(None),
+            Self::Text(literal) => {
+                let end = text.find(literal.as_str()).map(|start| start + literal.len());
                 budget.spend(
                     SEARCH_STEPS + end.unwrap_or(text.len()) as u64 / SEARCH_BYTES_PER_STEP,
                 )?;
@@ -231,13 +249,14 @@ impl Segment {
 }
 
 impl Token {
-    /// Returns whether `c` fits. `None` is the end of the text, which fits no token.
+    /// Returns whether this token matches the character `c`. `None` is the end of the text, which
+    /// no token matches.
     fn takes(&self, c: Option<char>, budget: &mut Budget) -> Result<bool, OverBudget> {
         budget.spend(self.steps())?;
         let Some(c) = c else { return Ok(false) };
         Ok(match self {
             Self::One => true,
-            Self::Char(own) => *own == c,
+            Self::Char(literal) => *literal == c,
             Self::Set { negated, ranges } => {
                 ranges.iter().any(|(low, high)| *low <= c && c <= *high) != *negated
             }
@@ -261,8 +280,8 @@ impl Token {
     }
 }
 
-/// Reads a set from behind its `[`; how many characters it took with its `]`. `None` if it is never
-/// closed.
+/// Parses a character set from `chars`, which begin just after its `[`. Returns the token and the
+/// number of characters consumed, including the `]`. Returns `None` if the set is never closed.
 fn set(chars: &[char]) -> Option<(Token, usize)> {
     let negated = chars.first() == Some(&'!');
     let start = usize::from(negated);
@@ -277,7 +296,7 @@ fn set(chars: &[char]) -> Option<(Token, usize)> {
     while let Some(&low) = members.get(at) {
         match (members.get(at + 1), members.get(at + 2)) {
             (Some('-'), Some(&high)) => {
-                // An upside-down range holds nothing.
+                // A reversed range such as `z-a` is empty.
                 if low <= high {
                     ranges.push((low, high));
                 }
@@ -347,7 +366,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn a_glob_means_its_regular_expression_and_keeps_its_bound(
+        fn a_glob_matches_like_the_equivalent_regex_within_its_step_bound(
             pattern in r"(a|b|ä|\*|\?|\[ab\]){0,8}",
             text in "[abä]{0,8}",
         ) {

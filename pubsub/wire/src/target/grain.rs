@@ -1,10 +1,12 @@
-//! `grain:glob` over a minion's grains or pillar, with Salt's nesting.
+//! Matches `name:pattern` against a minion's grains or pillar, with Salt's rules for nested values.
 //!
-//! Every colon may divide the grain's path from its value, so all of them are tried, from the left:
-//! `ip6:fe80::1` finds the value `fe80::1` of `ip6`, and `disk:sda:*` finds that `disk` has `sda`.
-//! A list matches if one element does; an object matches only `*`, which asks whether the grain
-//! exists. Upper and lower case are the same in values, as in Salt, so that `True`, `true` and a
-//! boolean agree; in names of grains they are not.
+//! Any colon may be the one that separates the path from the value, so all are tried from left to
+//! right. For example, `ip6:fe80::1` matches if `ip6` has the value `fe80::1`, and `disk:sda:*`
+//! matches if `disk` has the key `sda`.
+//!
+//! A list matches if one of its elements does. A mapping matches only `*`, which tests that the
+//! grain exists. As in Salt, values are compared case-insensitively, so `True` and `true` both
+//! match a boolean. The names of grains are case-sensitive.
 //!
 //! The grain `id` is always the id under which the minion's key was accepted, whatever the minion
 //! has reported.
@@ -19,32 +21,35 @@ use crate::pillar::MASK;
 use crate::{Map, Value};
 use std::borrow::Cow;
 
-/// Most colons that are tried as the dividing one: grains nest two or three deep, an IPv6 address
-/// adds seven.
+/// The maximum number of colons that are tried as the separator between a grain's path and its
+/// value. Grains nest two or three levels deep, and an IPv6 address adds seven colons.
 const SPLITS_MAX: usize = 16;
 
-/// Steps to look up a short name in a map.
+/// The budget steps charged for looking up a short key in a map.
 const LOOKUP_STEPS: u64 = 8;
 
-/// Steps to visit one value.
+/// The budget steps charged for visiting one value.
 const VALUE_STEPS: u64 = 4;
 
-/// Whether a pattern fits. `None` means that the answer depends on a masked secret.
+/// The result of matching a pattern. `Ok(None)` means that the result is unknown, because it
+/// depends on a masked secret.
 type Decision = Result<Option<bool>, OverBudget>;
 
-/// A parsed grain target.
+/// A parsed grain or pillar target. It matches if any of its splits into a path and a value does.
 #[derive(Debug, Clone)]
 pub(super) struct GrainPattern(Vec<Split>);
 
-/// One way to divide the text: this path, this value.
+/// One way to read a target such as `a:b:c`, as a path of nested keys and a pattern for the value
+/// there.
 #[derive(Debug, Clone)]
 struct Split {
     path: Vec<String>,
     value: Pattern,
+    /// Whether the pattern is `*`, which matches any value that exists.
     exists: bool,
 }
 
-/// What a value in lower case has to fit.
+/// The pattern that a lowercased grain or pillar value must match.
 #[derive(Debug, Clone)]
 enum Pattern {
     Glob(Glob),
@@ -57,7 +62,7 @@ impl GrainPattern {
         text.split_once(':').is_some_and(|(name, value)| !name.is_empty() && !value.is_empty())
     }
 
-    /// Parses `name:glob`.
+    /// Parses `name:glob`. Fails if that exceeds `budget`.
     pub(super) fn glob(text: &str, budget: &mut Budget) -> Result<Self, OverBudget> {
         let mut splits = Vec::new();
         for (path, value) in divisions(text) {
@@ -68,8 +73,9 @@ impl GrainPattern {
         Ok(Self(splits))
     }
 
-    /// Parses `name:regex`. The text after the first colon has to compile. A later colon divides
-    /// only if the text after it does.
+    /// Parses `name:regex`. Fails if the text after the first colon does not compile, or if
+    /// `budget` runs out. A later colon counts as a separator only if the text after it compiles
+    /// too.
     pub(super) fn regex(
         text: &str,
         position: usize,
@@ -88,7 +94,8 @@ impl GrainPattern {
         Ok(Self(splits))
     }
 
-    /// Returns whether the grains of the minion `id` fit.
+    /// Returns whether the pattern matches the minion's `grains`. The grain `id` is taken from
+    /// `id`, not from `grains`.
     pub(super) fn matches(
         &self,
         id: &str,
@@ -102,26 +109,28 @@ impl GrainPattern {
         Ok(found? == Some(true))
     }
 
-    /// Returns whether a pillar fits whose secrets are masked.
+    /// Returns whether the pattern matches `pillar`, in which secrets are masked. Returns `None` if
+    /// the result depends on a secret.
     pub(super) fn decides(&self, pillar: &Map, budget: &mut Budget) -> Decision {
         any(self.0.iter().map(|split| split.found_in(pillar, &split.path, true, budget)))
     }
 }
 
-/// Returns each way to divide `text` into a path and a value.
+/// Returns each way to split `text` at a colon into a path and a value.
 fn divisions(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.match_indices(':').take(SPLITS_MAX).map(|(at, _)| (&text[..at], &text[at + 1..]))
 }
 
-/// A disjunction in which `None` is unknown.
-fn any(answers: impl IntoIterator<Item = Decision>) -> Decision {
+/// Combines results with a three-valued `or`. Returns true if any result is true, otherwise `None`
+/// (unknown) if any is unknown, and otherwise false.
+fn any(results: impl IntoIterator<Item = Decision>) -> Decision {
     let mut joined = Some(false);
-    for answer in answers {
-        let answer = answer?;
-        if answer == Some(true) {
-            return Ok(answer);
+    for result in results {
+        let result = result?;
+        if result == Some(true) {
+            return Ok(result);
         }
-        joined = joined.and(answer);
+        joined = joined.and(result);
     }
     Ok(joined)
 }
@@ -139,9 +148,11 @@ impl Split {
         Ok(Self { path: names, value: pattern, exists: value == "*" })
     }
 
-    /// Follows `path` into `map` and compares what is there. The path is at most [`SPLITS_MAX`]
-    /// long, which bounds the recursion. In data that is `masked`, a key or value with a mask could
-    /// be any.
+    /// Follows `path` into `map` and matches the value there. The path has at most [`SPLITS_MAX`]
+    /// keys, which bounds the recursion.
+    ///
+    /// If `masked` is set, secrets in the data have been replaced by a mask, so a key or value that
+    /// contains the mask gives an unknown result.
     fn found_in(&self, map: &Map, path: &[String], masked: bool, budget: &mut Budget) -> Decision {
         let Some((name, rest)) = path.split_first() else { return Ok(Some(self.exists)) };
         budget.spend(LOOKUP_STEPS + name.len() as u64 / 8)?;
@@ -149,6 +160,7 @@ impl Split {
             return self.found(inner, rest, masked, budget);
         }
 
+        // The key is absent. But if it is long enough to be a secret, a masked key may hide it.
         if masked && name.len() >= SECRET_CHARS_MIN {
             for key in map.keys() {
                 budget.spend(VALUE_STEPS + key.len() as u64 / 4)?;
@@ -161,6 +173,8 @@ impl Split {
         Ok(Some(false))
     }
 
+    /// Follows `path` into `value` and matches the value there. In a list, a key is tried both as
+    /// an index and as a key of each mapping in the list.
     fn found(&self, value: &Value, path: &[String], masked: bool, budget: &mut Budget) -> Decision {
         let Some((name, rest)) = path.split_first() else {
             return self.fits(value, masked, budget);
@@ -181,30 +195,35 @@ impl Split {
         }
     }
 
-    /// Compares a value as Python prints it, in lower case.
+    /// Matches `value` against the pattern. A scalar is compared as Python would print it, in lower
+    /// case. A list matches if one of its elements does.
     fn fits(&self, value: &Value, masked: bool, budget: &mut Budget) -> Decision {
         budget.spend(VALUE_STEPS)?;
         let text: Cow<'_, str> = match value {
             Value::Object(_) => return Ok(Some(self.exists)),
             Value::Array(items) => {
                 budget.spend(items.len() as u64)?;
-                let fits = |item: &Value| {
+                // A nested list, like a mapping, matches only `*`.
+                let matches_item = |item: &Value| {
                     if item.is_array() {
                         Ok(Some(self.exists))
                     } else {
                         self.fits(item, masked, budget)
                     }
                 };
-                return any(items.iter().map(fits));
+                return any(items.iter().map(matches_item));
             }
             Value::Null => "none".into(),
             Value::Bool(true) => "true".into(),
             Value::Bool(false) => "false".into(),
             Value::Number(number) => number.to_string().into(),
             Value::String(text) => {
-                // Outside ASCII, each character is looked up in a table.
+                // Lowercasing non-ASCII text costs more, because it needs a table lookup per
+                // character.
                 let steps = if text.is_ascii() { text.len() / 4 } else { text.len() * 2 };
                 budget.spend(steps as u64)?;
+
+                // A masked secret matches `*`. For any other pattern the result is unknown.
                 if masked && text.contains(MASK) {
                     return Ok(self.exists.then_some(true));
                 }
@@ -227,8 +246,8 @@ mod tests {
     #[test]
     fn grains_match_by_path_list_and_text() {
         let grains = json!({
-            "os": "Debian", "osrelease": "12", "cpus": 8, "load": 1.5, "virtual": true, "none": null,
-            "roles": ["web", "db"], "ip6": ["fe80::1", "fd00::2"], "empty": {},
+            "os": "Debian", "osrelease": "12", "cpus": 8, "load": 1.5, "virtual": true,
+            "none": null, "roles": ["web", "db"], "ip6": ["fe80::1", "fd00::2"], "empty": {},
             "disk": {"sda": {"size": 40, "tags": ["fast", "Boot"]}},
             "nets": [{"name": "eth0"}, {"name": "eth1"}],
         });

@@ -1,22 +1,25 @@
-//! Whom a job is for: Salt's targeting, parsed once and matched against ids and grains.
+//! Salt's targeting, which selects the minions for a job. A target is compiled once and then
+//! matched against each minion's id, grains and pillar.
 //!
 //! ```text
-//!   Target {kind, expression}  ── matcher(budget) ──▶  Matcher ── matches(id, grains, budget) ──▶ bool
-//!        as the operator wrote it                      a tree of nodes
+//!   Target {kind, expression} ── matcher(budget) ──▶ Matcher ── matches(id, grains, …) ──▶ bool
+//!   as the operator wrote it                         a tree of nodes
 //! ```
 //!
-//! [`glob`] is Python's `fnmatch`, [`grain`] Salt's `grain:glob` with nesting and lists,
-//! [`compound`] the words and their precedence. A regular expression is matched from the start of
-//! the id, like Python's `re.match`.
+//! [`glob`] implements Python's `fnmatch`. [`grain`] implements Salt's `grain:glob`, including
+//! nested grains and lists. [`compound`] parses expressions with `and`, `or` and `not`. A regular
+//! expression is matched from the start of the id, like Python's `re.match`.
 //!
-//! **Invariants.** Parsing ends on every input, without a panic and within the bounds of
-//! [`crate::limits`]; an error names the word, its position (characters, from 1) and the remedy.
-//! Parsing, compiling and matching all draw on one [`Budget`], because a target may come from a
-//! hostile minion (`mine.get`). Running out of it is an error, never a non-match.
+//! Parsing terminates on every input, without a panic and within the bounds of [`crate::limits`].
+//! An error names the offending word, its position (in characters, from 1) and a remedy. Parsing,
+//! compiling and matching are all charged to one [`Budget`], because a target may come from a
+//! hostile minion through `mine.get`. Exceeding the budget is an error and never counts as a
+//! non-match.
 //!
-//! **It refuses** look-around and back-references (the engine has none), and Salt's matchers that
-//! need what this crate does not hold: node groups, subnets, ranges and regular expressions over
-//! grains. They are named in the refusal.
+//! Regular expressions have no look-around or back-references, because the engine lacks them.
+//! Salt's matchers for node groups, subnets, ranges and regular expressions over grains are not
+//! supported either, because they need things that this crate does not have. The error names the
+//! unsupported matcher.
 
 mod budget;
 pub mod compound;
@@ -38,29 +41,31 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// How an expression is read.
+/// The syntax of a target expression, like Salt's `tgt_type`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TargetKind {
-    /// `web*`: a glob over ids. The default.
+    /// A glob that is matched against minion ids, such as `web*`. This is the default.
     #[default]
     Glob,
-    /// `-E`: a regular expression that matches from the start of the id, as in Salt.
+    /// A regular expression that is matched from the start of the minion id, as in Salt (`-E`).
     Regex,
-    /// `-L`: ids, comma separated.
+    /// A comma-separated list of minion ids (`-L`).
     List,
-    /// `-G`: `grain:glob`, the grain's name may have colons for nesting.
+    /// A grain and a glob for its value, as `grain:glob` (`-G`). Use more colons to name a nested
+    /// grain.
     Grain,
-    /// `-C`: `G@ E@ L@ I@ J@` and globs joined by `and`, `or`, `not`, `( )`.
+    /// Globs and `G@`, `E@`, `L@`, `I@` and `J@` terms, joined by `and`, `or`, `not` and
+    /// parentheses (`-C`).
     Compound,
-    /// `-I`: `key:glob` over the pillar.
+    /// A pillar key and a glob for its value, as `key:glob` (`-I`).
     Pillar,
-    /// `-J`: `key:regular expression` over the pillar.
+    /// A pillar key and a regular expression for its value, as `key:regex` (`-J`).
     PillarRegex,
 }
 
 impl TargetKind {
-    /// Salt's name for it (`tgt_type`).
+    /// Returns Salt's `tgt_type` name for this kind.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Glob => "glob",
@@ -73,7 +78,7 @@ impl TargetKind {
         }
     }
 
-    /// The kind that Salt calls `name`.
+    /// Parses one of Salt's `tgt_type` names. Returns `None` if it is unknown or unsupported.
     pub fn named(name: &str) -> Option<Self> {
         let all = [
             Self::Glob,
@@ -88,32 +93,32 @@ impl TargetKind {
     }
 }
 
-/// A target as the operator wrote it.
+/// An expression that selects minions, as the operator wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct Target {
-    /// How it is read.
+    /// The syntax of the expression. The default is a glob.
     #[serde(default)]
     pub kind: TargetKind,
-    /// What was written.
+    /// The target expression, such as `web*`.
     pub expression: String,
 }
 
-/// Why an expression is no target. Positions count characters from 1.
+/// The reason why a target expression was rejected. Positions are counted in characters, from 1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TargetError {
-    /// Nothing was written.
+    /// The expression is empty.
     #[error("the target is empty: write '*' for every minion")]
     Empty,
-    /// Longer than [`TARGET_BYTES_MAX`].
+    /// The expression is longer than [`TARGET_BYTES_MAX`].
     #[error(
         "the target has {len} bytes, the limit is {TARGET_BYTES_MAX}: target a grain, \
          or split the job"
     )]
     Long {
-        /// Length found, in bytes.
+        /// The length of the expression, in bytes.
         len: usize,
     },
-    /// Compiling or matching it exceeds the budget.
+    /// Compiling or matching the target exceeds the budget of steps or memory.
     #[error(
         "the target is too expensive: it needs {0}; \
          use fewer or simpler patterns, or name the minions by a list or a label"
@@ -125,11 +130,11 @@ pub enum TargetError {
          the limit is {TARGET_GLOB_BYTES_MAX}: for many names use -L or L@"
     )]
     LongGlob {
-        /// Its beginning.
+        /// The first 20 characters of the glob.
         glob: String,
-        /// Where it begins.
+        /// The position of the glob in the expression.
         position: usize,
-        /// Length found, in bytes.
+        /// The length of the glob, in bytes.
         len: usize,
     },
     /// Parentheses nest deeper than [`TARGET_DEPTH_MAX`].
@@ -138,93 +143,93 @@ pub enum TargetError {
          take some out"
     )]
     Deep {
-        /// Where the first one too many stands.
+        /// The position of the first parenthesis that exceeds the limit.
         position: usize,
     },
     /// The regular expression does not compile.
     #[error("{expression:?} at position {position} is not a regular expression: {cause}")]
     Regex {
-        /// What was written.
+        /// The text of the regular expression.
         expression: String,
-        /// Where it begins.
+        /// The position of the regular expression in the target.
         position: usize,
-        /// Why, in one line.
+        /// A one-line description of the problem.
         cause: String,
     },
-    /// A grain target without a grain or without a value.
+    /// A grain target lacks the grain's name or the value.
     #[error(
         "{word:?} at position {position} is not a grain target: write GRAIN:GLOB, \
          for example os:Debian"
     )]
     Grain {
-        /// What was written.
+        /// The text of the grain target.
         word: String,
-        /// Where it begins.
+        /// The position of the word in the expression.
         position: usize,
     },
-    /// A pillar target without a key or without a value.
+    /// A pillar target lacks the key or the value.
     #[error(
         "{word:?} at position {position} is not a pillar target: write KEY:PATTERN, \
          for example role:web"
     )]
     Pillar {
-        /// What was written.
+        /// The text of the pillar target.
         word: String,
-        /// Where it begins.
+        /// The position of the word in the expression.
         position: usize,
     },
-    /// The pillar is asked about where it must not be.
+    /// The target matches on pillar, which only the target of a job may do.
     #[error(
         "only jobs are targeted by pillar, which is private to each minion: \
          target a grain or a label"
     )]
     PillarIsPrivate,
-    /// A list holds something that no minion can be called.
+    /// An item of a list is not a valid minion id.
     #[error("the list holds at position {position}: {cause}")]
     Listed {
-        /// Where it begins.
+        /// The position of the item in the expression.
         position: usize,
-        /// Why it is no id.
+        /// The reason why the item is not a valid id.
         cause: IdError,
     },
-    /// A matcher that Salt has and Saltern has not.
+    /// The expression uses one of Salt's matchers that Saltern does not support.
     #[error(
         "{word:?} at position {position}: {engine}@ ({meaning}) is not supported yet; \
          there are G@ (grain), E@ (regular expression), L@ (list), \
          I@ and J@ (pillar) and plain globs"
     )]
     Unsupported {
-        /// What was written.
+        /// The word that uses the matcher.
         word: String,
-        /// Where it begins.
+        /// The position of the word in the expression.
         position: usize,
-        /// The letter.
+        /// The matcher's letter, which precedes the `@`.
         engine: char,
-        /// What it does in Salt.
+        /// A description of what the matcher does in Salt.
         meaning: &'static str,
     },
-    /// A letter that names no matcher.
+    /// The letter before an `@` does not name any matcher.
     #[error(
         "{word:?} at position {position}: there is no matcher {engine}@; \
          there are G@ (grain), E@ (regular expression), L@ (list), \
          I@ and J@ (pillar) and plain globs"
     )]
     NoSuchEngine {
-        /// What was written.
+        /// The word that contains the letter.
         word: String,
-        /// Where it begins.
+        /// The position of the word in the expression.
         position: usize,
-        /// The letter.
+        /// The letter before the `@`.
         engine: char,
     },
-    /// A word where another is due.
+    /// A word appears where the grammar does not allow it.
     #[error("{word:?} at position {position} is out of place: expected {expected}")]
     Unexpected {
-        /// What was written.
+        /// The unexpected word.
         word: String,
-        /// Where it begins.
+        /// The position of the word in the expression.
         position: usize,
-        /// What could stand there.
+        /// A description of what is allowed at that position.
         expected: &'static str,
     },
     /// The expression ends too early.
@@ -232,46 +237,54 @@ pub enum TargetError {
     Unfinished {
         /// The last word.
         word: String,
-        /// Where it begins.
+        /// The position of the last word in the expression.
         position: usize,
-        /// What could follow.
+        /// A description of what must follow.
         expected: &'static str,
     },
-    /// A parenthesis stays open.
+    /// An opening parenthesis has no closing one.
     #[error("the parenthesis at position {position} is not closed: add ')'")]
     Unclosed {
-        /// Where it stands.
+        /// The position of the opening parenthesis.
         position: usize,
     },
 }
 
 impl Target {
-    /// A glob over ids.
+    /// Creates a target that matches minion ids against the glob `expression`.
     pub fn glob(expression: impl Into<String>) -> Self {
         Self { kind: TargetKind::Glob, expression: expression.into() }
     }
 
-    /// Compiles the expression within `budget`. The result matches any number of minions.
+    /// Compiles the expression within `budget`. The matcher can be reused for any number of
+    /// minions.
     ///
-    /// A target by pillar is refused: with `mine.get` a minion could spell out the pillar of
-    /// another one.
+    /// Fails if the expression is invalid or exceeds the budget. Fails with `PillarIsPrivate` if it
+    /// matches on pillar, because a minion could otherwise use `mine.get` to guess another minion's
+    /// pillar.
     pub fn matcher(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
         self.compile(Compiler { budget, allows_pillar: false })
     }
 
-    /// Compiles the target of a job, which may match pillar.
+    /// Compiles the target of a job. Unlike [`Self::matcher`], this allows matching on pillar.
+    ///
+    /// Fails if the expression is invalid or exceeds `budget`.
     pub fn job_matcher(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
         self.compile(Compiler { budget, allows_pillar: true })
     }
 
-    /// Compiles a target that is stored and compiled again for every reader, such as `allow_tgt`.
+    /// Compiles a target that is stored and compiled again for every reader, such as the mine's
+    /// `allow_tgt`.
     ///
-    /// It has to fit [`Budget::small`]. Its steps are charged to `budget` too, but not its memory:
-    /// drop the matcher before compiling the next one.
+    /// The steps are charged to `budget`, but the memory is not, so drop the matcher before
+    /// compiling the next one.
+    ///
+    /// Fails if the expression is invalid, matches on pillar, or exceeds either [`Budget::small`]
+    /// or the steps left in `budget`.
     pub fn stored_matcher(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
-        let mut own = Budget::small();
-        let matcher = self.matcher(&mut own);
-        budget.spend(own.steps())?;
+        let mut small_budget = Budget::small();
+        let matcher = self.matcher(&mut small_budget);
+        budget.spend(small_budget.steps())?;
         matcher
     }
 
@@ -301,13 +314,13 @@ impl Target {
 }
 
 impl fmt::Display for Target {
-    /// What was written, without its kind.
+    /// Writes the expression, without its kind.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&self.expression)
     }
 }
 
-/// A parsed target.
+/// A compiled target, which decides whether a minion is selected.
 #[derive(Debug, Clone)]
 pub struct Matcher {
     root: Node,
@@ -315,8 +328,11 @@ pub struct Matcher {
 }
 
 impl Matcher {
-    /// Returns whether the minion is meant. `grains` may be empty if [`Matcher::needs_grains`] is
-    /// false.
+    /// Returns whether the target selects the minion with this `id` and these `grains`. `grains`
+    /// may be empty if [`Matcher::needs_grains`] is false. A minion is not selected if the result
+    /// depends on its pillar.
+    ///
+    /// Fails if matching exceeds `budget`.
     pub fn matches(
         &self,
         id: &MinionId,
@@ -326,8 +342,12 @@ impl Matcher {
         Ok(self.decides(id, grains, None, budget)? == Some(true))
     }
 
-    /// Returns whether the minion is meant; `None` if that depends on its pillar and none is given,
-    /// or on a masked secret in it.
+    /// Returns whether the target selects the minion, taking its `pillar` into account.
+    ///
+    /// Returns `None` if the result depends on the pillar and none is given, or if it depends on a
+    /// masked secret in the pillar.
+    ///
+    /// Fails if matching exceeds `budget`.
     pub fn decides(
         &self,
         id: &MinionId,
@@ -338,13 +358,16 @@ impl Matcher {
         self.root.matches(id.as_str(), grains, pillar, budget)
     }
 
-    /// Returns the ids that the target asks for by name, in a list or an `L@` that no `not` stands
-    /// before, and that `is_accepted` denies.
+    /// Returns the ids that the target lists explicitly but that belong to no accepted minion,
+    /// according to `is_accepted`. Only list targets and `L@` terms outside of a `not` count.
+    ///
+    /// Fails if matching exceeds `budget`.
     pub fn unmatched(
         &self,
         is_accepted: impl Fn(&MinionId) -> bool,
         budget: &mut Budget,
     ) -> Result<Vec<MinionId>, OverBudget> {
+        // Collect the ids of all lists that are not negated.
         let mut nodes = vec![&self.root];
         let mut named = BTreeSet::new();
         while let Some(node) = nodes.pop() {
@@ -362,10 +385,11 @@ impl Matcher {
             }
         }
 
+        // Report an id only if the rest of the target could select it too.
         let no_grains = Map::new();
         let mut unmatched = Vec::new();
         for id in named {
-            // An unknown machine has unknown grains, so they do not rule it out.
+            // The grains of an unknown minion are unknown, so they cannot rule it out.
             if !is_accepted(&id) && (self.needs_grains || self.matches(&id, &no_grains, budget)?) {
                 unmatched.push(id);
             }
@@ -374,18 +398,19 @@ impl Matcher {
         Ok(unmatched)
     }
 
-    /// Whether the answer may depend on pillar.
+    /// Returns whether a match may depend on the minion's pillar.
     pub fn needs_pillar(&self) -> bool {
         self.root.needs_pillar()
     }
 
-    /// Whether the answer depends on grains; if not, the caller need not load them.
+    /// Returns whether a match may depend on the minion's grains. If not, the caller need not load
+    /// them.
     pub fn needs_grains(&self) -> bool {
         self.needs_grains
     }
 
-    /// The ids, sorted, if the target only names ids: the caller may look them up instead of asking
-    /// every minion.
+    /// Returns the sorted ids if the target consists only of literal ids, or `None` otherwise. The
+    /// caller can then look these up instead of matching every minion.
     pub fn listed(&self) -> Option<impl Iterator<Item = &str>> {
         match &self.root {
             Node::List(names) | Node::Ids(names) => Some(names.iter().map(String::as_str)),
@@ -400,40 +425,45 @@ impl Matcher {
     }
 }
 
-/// One node of a parsed target.
+/// A node in the expression tree of a compiled target.
 #[derive(Debug, Clone)]
 enum Node {
     Glob(Glob),
-    /// Globs without a wildcard. Unlike the ids of a list, they are not reported if no minion has
-    /// them.
+    /// Ids from globs without a wildcard. Unlike the ids of a list, they are not reported if no
+    /// such minion exists.
     Ids(BTreeSet<String>),
     Regex(Regex),
+    /// The ids of a list target or an `L@` term.
     List(BTreeSet<String>),
     Grain(GrainPattern),
     Pillar(GrainPattern),
+    /// A conjunction (`and`).
     All(Vec<Node>),
+    /// A disjunction (`or`).
     Any(Vec<Node>),
     Not(Box<Node>),
 }
 
-/// Steps to divide one byte of a target into words and ids.
+/// The budget steps charged per byte of a target for splitting it into words and ids.
 const PARSE_STEPS: u64 = 16;
 
-/// Steps to visit one node.
+/// The budget steps charged for visiting one node of a compiled target.
 const NODE_STEPS: u64 = 2;
 
-/// Memory of a set of ids, in bytes: the first node of its tree, and each entry apart from its
-/// text.
+/// The memory charged for a set of ids, in bytes. It covers the first node of the B-tree.
 const SET_BYTES: usize = 320;
+/// The memory charged for each id in a set, in bytes, in addition to its text.
 const SET_ENTRY_BYTES: usize = 64;
 
-/// Turns words into nodes and charges for them.
+/// A compiler that turns the terms of a target into nodes, and charges their cost to a budget. Its
+/// methods take the term's text and its position in the expression, for error messages.
 struct Compiler<'a> {
     budget: &'a mut Budget,
     allows_pillar: bool,
 }
 
 impl Compiler<'_> {
+    /// Compiles a glob over ids. A glob without wildcards becomes a set of one id.
     fn glob(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
         bounded(text, position)?;
         let glob = Glob::new_within(text, self.budget)?;
@@ -446,6 +476,7 @@ impl Compiler<'_> {
         Regex::new(text, position, Subject::Id, self.budget).map(Node::Regex)
     }
 
+    /// Compiles a list of ids that are separated by commas or whitespace.
     fn list(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
         self.budget.keep(SET_BYTES)?;
         let mut names = BTreeSet::new();
@@ -482,6 +513,7 @@ impl Compiler<'_> {
         GrainPattern::regex(text, position, self.budget).map(Node::Pillar)
     }
 
+    /// Checks that `text` is a well-formed `key:pattern`, and that this target may match on pillar.
     fn check_pillar(&self, text: &str, position: usize) -> Result<(), TargetError> {
         bounded(text, position)?;
         if !GrainPattern::is_well_formed(text) {
@@ -492,6 +524,8 @@ impl Compiler<'_> {
 }
 
 impl Node {
+    /// Evaluates this node for one minion. Returns `None` if the result is unknown, because it
+    /// depends on pillar that is missing or masked.
     fn matches(
         &self,
         id: &str,
@@ -501,8 +535,8 @@ impl Node {
     ) -> Result<Option<bool>, OverBudget> {
         budget.spend(NODE_STEPS)?;
 
-        // One node with the `decisive` answer settles a conjunction or disjunction, whatever is
-        // unknown of the others.
+        // Evaluates `and` or `or`. One operand with the `decisive` value (false for `and`, true for
+        // `or`) settles the result, even if others are unknown.
         let mut join = |nodes: &[Self], decisive: bool| {
             let mut joined = Some(!decisive);
             for node in nodes {
@@ -552,7 +586,7 @@ impl Node {
     }
 }
 
-/// Refuses a glob that is too long to be one.
+/// Fails if the glob `text`, found at `position`, is longer than [`TARGET_GLOB_BYTES_MAX`].
 fn bounded(text: &str, position: usize) -> Result<(), TargetError> {
     if text.len() <= TARGET_GLOB_BYTES_MAX {
         return Ok(());
@@ -560,7 +594,7 @@ fn bounded(text: &str, position: usize) -> Result<(), TargetError> {
     Err(TargetError::LongGlob { glob: text.chars().take(20).collect(), position, len: text.len() })
 }
 
-/// As much of a word as an error message should repeat.
+/// Returns the first 80 characters of `text`, for use in an error message.
 fn shown(text: &str) -> String {
     text.chars().take(80).collect()
 }

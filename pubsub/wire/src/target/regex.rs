@@ -1,8 +1,8 @@
 //! Regular expressions in targets, compiled and matched within a [`Budget`].
 //!
-//! `regex-automata` compiles an expression to a Thompson NFA. Its engines cannot count their steps
-//! or be interrupted, so this module walks the NFA itself. It answers one question, that of
-//! Python's `re.match`: does a match begin at the start of the text?
+//! `regex-automata` compiles an expression to a Thompson NFA. That crate's engines cannot count
+//! their steps or be interrupted, so this module simulates the NFA itself. Like Python's
+//! `re.match`, it only tests whether a match begins at the start of the text.
 
 use super::budget::{Budget, OverBudget};
 use super::regex_cost::{self, ParseError, Subject};
@@ -15,7 +15,7 @@ use regex_syntax::hir::translate::TranslatorBuilder;
 /// The size limit of one automaton, in bytes.
 const NFA_BYTES_MAX: usize = 1 << 20;
 
-/// Steps to visit one state.
+/// The budget steps charged for visiting one NFA state.
 const STATE_STEPS: u64 = 2;
 
 /// A compiled regular expression.
@@ -23,7 +23,10 @@ const STATE_STEPS: u64 = 2;
 pub(super) struct Regex(NFA);
 
 impl Regex {
-    /// Compiles `pattern`, which begins at `position` in its target.
+    /// Compiles `pattern` for matching against the given kind of `subject`. `position` is where the
+    /// pattern begins in its target, for error messages.
+    ///
+    /// Fails if the pattern is invalid or too expensive for `budget`.
     pub(super) fn new(
         pattern: &str,
         position: usize,
@@ -33,11 +36,13 @@ impl Regex {
         let invalid =
             |cause: String| TargetError::Regex { expression: shown(pattern), position, cause };
 
+        // Parse the pattern, and charge the estimated cost before compiling it.
         let parsed = regex_cost::parse(pattern, subject, budget).map_err(|error| match error {
             ParseError::Syntax(error) => invalid(syntax_cause(error.kind())),
             ParseError::Cost(over) => over.into(),
         })?;
 
+        // Translate the syntax tree, and compile the result to an NFA.
         let hir = TranslatorBuilder::new()
             .unicode(parsed.unicode)
             .utf8(parsed.unicode)
@@ -62,11 +67,14 @@ impl Regex {
         Ok(Self(nfa))
     }
 
-    /// Returns whether a match begins at the start of `text`.
+    /// Returns whether a match begins at the start of `text`. Fails if `budget` runs out.
     pub(super) fn matches(&self, text: &str, budget: &mut Budget) -> Result<bool, OverBudget> {
         let nfa = &self.0;
         let text = text.as_bytes();
 
+        // Simulate the NFA one byte at a time. `pending` holds the states to visit at the current
+        // offset, and `following` those for the next offset. `visited_at` records the last offset
+        // at which each state was visited, so that none is visited twice per byte.
         budget.spend(16 + nfa.states().len() as u64 / 16)?;
         let mut visited_at = vec![usize::MAX; nfa.states().len()];
         let mut pending: Vec<StateID> = vec![nfa.start_anchored()];
@@ -81,7 +89,9 @@ impl Regex {
 
                 match nfa.state(id) {
                     State::ByteRange { trans } => {
-                        following.extend(trans.matches(text, at).then_some(trans.next))
+                        if trans.matches(text, at) {
+                            following.push(trans.next);
+                        }
                     }
                     State::Sparse(sparse) => {
                         budget.spend(sparse.transitions.len() as u64 / 4)?;
@@ -89,8 +99,9 @@ impl Regex {
                     }
                     State::Dense(dense) => following.extend(dense.matches(text, at)),
                     State::Look { look, next } => {
-                        pending
-                            .extend(nfa.look_matcher().matches(*look, text, at).then_some(*next));
+                        if nfa.look_matcher().matches(*look, text, at) {
+                            pending.push(*next);
+                        }
                     }
                     State::Union { alternates } => {
                         budget.spend(alternates.len() as u64 / 4)?;
@@ -114,7 +125,8 @@ impl Regex {
     }
 }
 
-/// Describes a syntax error, with a remedy for the features that people know from Python.
+/// Describes a syntax error. For features that Python has and this engine lacks, it also suggests
+/// an alternative.
 fn syntax_cause(kind: &ErrorKind) -> String {
     if *kind == ErrorKind::UnsupportedLookAround {
         "look-ahead and look-behind are not supported; use -C with 'not' instead".into()
@@ -130,8 +142,11 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    /// A proptest generator for short strings of regex syntax, which need not be valid.
     const PATTERN: &str = r"(a|b|A|ä|-|\.|\\w|\\W|\\d|\\b|\\pL|\[a-c\]|\[\^a\]|\^|\$|\(|\)|\(\?i\)|\||\*|\+|\?|\{2\}|\{0,2\}){1,8}";
 
+    /// Asserts that this module and the `regex` crate agree on whether `pattern` is valid, and on
+    /// whether it matches at the start of `text`.
     fn agrees_with_the_regex_crate(pattern: &str, text: &str, subject: Subject) {
         let ours = Regex::new(pattern, 1, subject, &mut Budget::full());
         let theirs =

@@ -1,70 +1,75 @@
-//! Estimates from its syntax tree what a regular expression will cost, before it is compiled.
+//! Estimates the cost of a regular expression from its syntax tree, before it is compiled.
 //!
-//! The size limit of the regex crates covers only the finished automaton. Much can happen before it
-//! applies: every `\w` becomes a table of several kilobytes, ignoring case walks through every
-//! character of a class, and a counted repetition compiles its body again and again. The estimate
-//! depends only on the text of the expression, so it is the same on every replica.
+//! The size limit of the regex crates covers only the finished automaton, and much work can happen
+//! before it applies. Every `\w` becomes a table of several kilobytes. Case-insensitive matching
+//! walks through every character of a class. A counted repetition compiles its body many times.
+//!
+//! The estimate depends only on the text of the expression, so it is the same on every replica.
 
 use super::budget::{Budget, OverBudget};
 use regex_syntax::ast::{
     self, Ast, ClassSet, ClassSetItem, Flag, Flags, RepetitionKind, RepetitionRange,
 };
 
-/// How deep groups, repetitions and classes may nest. The estimate and the compiler recurse.
+/// The maximum nesting depth of groups, repetitions and classes in a regular expression. It bounds
+/// the recursion of the estimate and of the compiler.
 const NESTING_MAX: u32 = 64;
 
-/// Peak memory of the parser for one byte of the expression, in bytes.
+/// The regex parser's peak memory per byte of the expression, in bytes.
 const SYNTAX_BYTES: usize = 384;
 
-/// Steps to parse and translate one byte of the expression.
+/// The budget steps charged per byte of a regular expression for parsing and translating it.
 const SYNTAX_STEPS: u64 = 64;
 
-/// Steps to set up the compiler.
+/// The budget steps charged once for setting up the regex compiler.
 const SETUP_STEPS: u64 = 1_000;
 
-/// Steps to compile one node after repetitions are expanded.
+/// The budget steps charged for compiling one syntax node, counted after repetitions are expanded.
 const NODE_STEPS: u64 = 16;
 
-/// The most ranges in a Unicode table such as `\w`, and the memory that they may take while classes
-/// are combined.
+/// The maximum number of character ranges in a Unicode table such as `\w`.
 const TABLE_RANGES: u64 = 1_000;
+/// The memory that one Unicode table may take while classes are combined, in bytes.
 const TABLE_BYTES: usize = 32 << 10;
 
-/// Steps to compile one Unicode table into an automaton over UTF-8.
+/// The budget steps charged for compiling one Unicode table into an automaton over UTF-8.
 const TABLE_STEPS: u64 = 40_000;
 
-/// Steps to add the other case to a class that may span all 1.1 million characters.
+/// The budget steps charged for case-folding a class that may span all 1.1 million Unicode
+/// characters.
 const FOLD_STEPS: u64 = 2_000_000;
 
-/// Why an expression was not parsed.
+/// The reason why a regular expression was rejected before compilation.
 pub(crate) enum ParseError {
     Syntax(Box<ast::Error>),
     Cost(OverBudget),
 }
 
-/// A parsed expression whose compilation is paid for.
+/// A parsed regular expression whose compilation has already been charged to the budget.
 pub(crate) struct Parsed {
     pub ast: Ast,
-    /// Whether it has to be compiled with Unicode classes.
+    /// Whether the expression must be compiled with Unicode classes.
     pub unicode: bool,
-    /// Its nodes after repetitions are expanded. Matching takes at most this many steps for each
-    /// byte of the text.
+    /// The number of syntax nodes after repetitions are expanded. Matching takes at most this many
+    /// steps for each byte of the text.
     pub nodes: u64,
 }
 
-/// The text that an expression will be matched against.
+/// The kind of text that a regular expression will be matched against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Subject {
     /// A minion id. Ids are ASCII, so `\w` needs no Unicode table.
     Id,
-    /// A value of the pillar, in which case is ignored.
+    /// A pillar value, which is matched case-insensitively.
     Value,
-    /// An argument of a function.
+    /// An argument of an execution function.
     Argument,
 }
 
-/// Parses `pattern` and spends the steps that compiling it will take. Checks that its temporary
-/// memory fits the budget.
+/// Parses the regular expression `pattern`, and charges `budget` for the steps that compiling it
+/// will take.
+///
+/// Fails on a syntax error, or if the steps or the temporary memory exceed the budget.
 pub(crate) fn parse(
     pattern: &str,
     subject: Subject,
@@ -77,37 +82,43 @@ pub(crate) fn parse(
     let mut parser = ast::parse::ParserBuilder::new().nest_limit(NESTING_MAX).build();
     let ast = parser.parse(pattern).map_err(|error| ParseError::Syntax(Box::new(error)))?;
 
-    let mut survey = Survey {
+    let mut estimate = Survey {
         unicode: subject != Subject::Id,
         ignores_case: subject == Subject::Value,
         ..Survey::default()
     };
-    survey.visit(&ast, 1);
+    estimate.visit(&ast, 1);
 
-    let table_bytes = if survey.unicode { survey.tables * TABLE_BYTES } else { 0 };
+    let table_bytes = if estimate.unicode { estimate.tables * TABLE_BYTES } else { 0 };
     budget.check_room(syntax_bytes + table_bytes).map_err(ParseError::Cost)?;
-    budget.spend(survey.steps()).map_err(ParseError::Cost)?;
-    Ok(Parsed { ast, unicode: survey.unicode, nodes: survey.nodes })
+    budget.spend(estimate.steps()).map_err(ParseError::Cost)?;
+    Ok(Parsed { ast, unicode: estimate.unicode, nodes: estimate.nodes })
 }
 
-/// Counts of the expensive parts of an expression. A flag counts for all of it, wherever it is set.
+/// Counts of the expensive parts of a regular expression. A flag such as `(?i)` is assumed to apply
+/// to the whole expression, wherever it is set.
 #[derive(Default)]
 struct Survey {
     unicode: bool,
     ignores_case: bool,
-    /// Nodes after repetitions are expanded.
+    /// The number of syntax nodes after repetitions are expanded.
     nodes: u64,
-    /// Unicode tables as they are written, and after repetitions are expanded.
+    /// The number of Unicode tables, such as `\w`, in the expression as it is written.
     tables: usize,
+    /// The number of Unicode tables after repetitions are expanded.
     expanded_tables: u64,
-    /// Classes that may reach beyond ASCII when their case is folded.
+    /// The number of classes that may contain non-ASCII characters, and so are expensive to
+    /// case-fold.
     folds: u64,
-    /// Ranges in the current bracketed class. Each new member is sorted into them.
+    /// The number of ranges in the current bracketed class. The compiler sorts each new member into
+    /// them.
     ranges: u64,
+    /// The budget steps for sorting and merging the ranges of classes.
     sorting_steps: u64,
 }
 
 impl Survey {
+    /// Returns the estimated budget steps for compiling the expression.
     fn steps(&self) -> u64 {
         let mut steps = self.nodes.saturating_mul(NODE_STEPS).saturating_add(self.sorting_steps);
         if self.unicode {
@@ -119,12 +130,13 @@ impl Survey {
         steps
     }
 
-    /// Counts `ast`, which enclosing repetitions will copy `copies` times.
+    /// Adds the cost of `ast` to the estimate. Enclosing repetitions will make `copies` copies of
+    /// it.
     fn visit(&mut self, ast: &Ast, copies: u64) {
         self.nodes = self.nodes.saturating_add(copies);
         match ast {
             Ast::Empty(_) | Ast::Assertion(_) => {}
-            // In UTF-8, "any character" is about ten states.
+            // In UTF-8, matching any character takes about ten states.
             Ast::Dot(_) => self.nodes = self.nodes.saturating_add(copies.saturating_mul(10)),
             Ast::Literal(literal) => self.unicode |= !literal.c.is_ascii(),
             Ast::Flags(set) => self.note_flags(&set.flags),
@@ -135,6 +147,7 @@ impl Survey {
                 self.visit_bracket(&class.kind, copies);
             }
             Ast::Repetition(repetition) => {
+                // `?`, `*` and `+` compile their body once. A counted repetition copies it.
                 let times = match repetition.op.kind {
                     RepetitionKind::ZeroOrOne
                     | RepetitionKind::ZeroOrMore
@@ -160,20 +173,22 @@ impl Survey {
         }
     }
 
-    /// Counts a class whose case is folded as a unit. Returns whether it may reach beyond ASCII.
+    /// Adds the cost of a bracketed class, which is case-folded as a unit. Returns whether the
+    /// class may contain non-ASCII characters.
     fn visit_bracket(&mut self, set: &ClassSet, copies: u64) -> bool {
-        let is_wide = match set {
+        let has_non_ascii = match set {
             ClassSet::Item(item) => self.visit_member(item, copies),
             ClassSet::BinaryOp(op) => {
                 self.visit_bracket(&op.lhs, copies) | self.visit_bracket(&op.rhs, copies)
             }
         };
 
-        self.folds += u64::from(is_wide);
-        is_wide
+        self.folds += u64::from(has_non_ascii);
+        has_non_ascii
     }
 
-    /// Counts a member of a bracketed class. Returns whether it may reach beyond ASCII.
+    /// Adds the cost of one member of a bracketed class. Returns whether the member may contain
+    /// non-ASCII characters.
     fn visit_member(&mut self, item: &ClassSetItem, copies: u64) -> bool {
         self.nodes = self.nodes.saturating_add(copies);
         self.ranges += 1;
@@ -202,11 +217,11 @@ impl Survey {
                 self.visit_bracket(&class.kind, copies) | class.negated
             }
             ClassSetItem::Union(union) => {
-                let mut is_wide = false;
+                let mut has_non_ascii = false;
                 for member in &union.items {
-                    is_wide |= self.visit_member(member, copies);
+                    has_non_ascii |= self.visit_member(member, copies);
                 }
-                is_wide
+                has_non_ascii
             }
         }
     }
@@ -216,15 +231,15 @@ impl Survey {
         self.ignores_case |= flags.flag_state(Flag::CaseInsensitive) == Some(true);
     }
 
-    /// Counts `\d`, `\s`, `\w` or one of their negations.
+    /// Adds the cost of the Unicode table behind `\d`, `\s`, `\w` or one of their negations.
     fn note_table(&mut self, copies: u64) {
         self.tables += 1;
         self.expanded_tables = self.expanded_tables.saturating_add(copies);
         self.ranges += TABLE_RANGES;
     }
 
-    /// Counts `\p{…}`. Some properties, such as the age of a character, are put together from
-    /// dozens of tables.
+    /// Adds the cost of a `\p{…}` class. It costs extra, because some properties, such as the age
+    /// of a character, are assembled from dozens of tables.
     fn note_named_table(&mut self, copies: u64) {
         self.note_table(copies);
         self.unicode = true;

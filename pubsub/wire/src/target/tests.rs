@@ -1,5 +1,5 @@
-//! Targets from end to end: what each kind matches, what each mistake is told, and that no text
-//! breaks the parser.
+//! End-to-end tests of targets. They cover the minions that each kind selects, the message for each
+//! mistake, and that no input makes the parser panic.
 
 use super::*;
 use proptest::prelude::*;
@@ -14,13 +14,14 @@ fn grains() -> Map {
         .expect("an object")
 }
 
+/// Returns whether `matcher` selects a minion with this `id` and the test grains.
 fn is_meant(matcher: &Matcher, id: &str) -> bool {
     matcher
         .matches(&MinionId::new(id).expect("an id"), &grains(), &mut Budget::full())
         .expect("it is cheap")
 }
 
-/// Which of four minions are meant; all have the same grains.
+/// Returns the ids that the target selects among four test minions, which all have the same grains.
 fn matched(kind: TargetKind, expression: &str) -> Vec<&'static str> {
     let matcher = target(kind, expression)
         .matcher(&mut Budget::full())
@@ -29,6 +30,7 @@ fn matched(kind: TargetKind, expression: &str) -> Vec<&'static str> {
     all.into_iter().filter(|id| is_meant(&matcher, id)).collect()
 }
 
+/// Returns the error message for an invalid target. Panics if the target compiles.
 fn refused(kind: TargetKind, expression: &str) -> String {
     match target(kind, expression).matcher(&mut Budget::full()) {
         Ok(matcher) => panic!("{expression:?} was taken as {matcher:?}"),
@@ -69,7 +71,7 @@ fn compound_words_bind_as_in_salt() {
         ("web-* not *-a", vec!["web-b"]),
         ("not web-* and not *org", vec!["db-a"]),
         ("not not web-a", vec!["web-a"]),
-        // `and` before `or`, `not` before both.
+        // `and` binds tighter than `or`, and `not` tighter than both.
         ("web-a or db-* and *-a", vec!["web-a", "db-a"]),
         ("( web-a or db-* ) and *-a", vec!["web-a", "db-a"]),
         ("(web-b or db-*) and *-a", vec!["db-a"]),
@@ -141,6 +143,7 @@ fn a_list_gives_its_names() {
 fn mistakes_are_named_with_their_place_and_remedy() {
     use TargetKind::{Compound, Glob, Grain, List, Regex};
 
+    // Each case is an invalid target and the fragments that its error message must contain.
     for (kind, expression, parts) in [
         (Glob, "", &["the target is empty", "'*'"][..]),
         (Compound, "   ", &["empty"]),
@@ -188,6 +191,7 @@ fn bounds_are_kept_to_the_byte() {
     let deep = refused(TargetKind::Compound, &nested(TARGET_DEPTH_MAX + 1));
     assert!(deep.contains("position 65 is nested deeper than") && deep.contains("32"), "{deep}");
 
+    // The length of the whole target is limited.
     let names =
         |count: usize| (0..count).map(|n| format!("minion{n:05}")).collect::<Vec<_>>().join(",");
     assert!(target(TargetKind::List, &names(5_000)).matcher(&mut Budget::full()).is_ok());
@@ -195,12 +199,15 @@ fn bounds_are_kept_to_the_byte() {
     let long = refused(TargetKind::List, &names(6_000));
     assert!(long.contains("the target has ") && long.contains("65536"), "{long}");
 
+    // A glob may have exactly the maximum length, but not one byte more.
     assert!(
         target(TargetKind::Glob, &"a".repeat(TARGET_GLOB_BYTES_MAX))
             .matcher(&mut Budget::full())
             .is_ok()
     );
     assert!(refused(TargetKind::Glob, &"a".repeat(TARGET_GLOB_BYTES_MAX + 1)).contains("-L"));
+
+    // A long chain of `not` does not count as nesting.
     assert!(
         target(TargetKind::Compound, &format!("{}a", "not ".repeat(10_000)))
             .matcher(&mut Budget::full())
@@ -227,7 +234,8 @@ fn kinds() -> impl Strategy<Value = TargetKind> {
     ]
 }
 
-/// A well-formed compound and what it means for `web-a` with [`grains`].
+/// Generates a valid compound target, together with whether it should select the minion `web-a`
+/// with the test grains.
 fn expressions() -> impl Strategy<Value = (String, bool)> {
     let leaf = prop_oneof![
         Just(("web-*".to_owned(), true)),
@@ -250,14 +258,14 @@ fn expressions() -> impl Strategy<Value = (String, bool)> {
 
 proptest! {
     #[test]
-    fn no_text_breaks_the_parser(kind in kinds(), text in any::<String>()) {
+    fn no_string_makes_the_parser_panic(kind in kinds(), text in any::<String>()) {
         if let Ok(matcher) = target(kind, &text).matcher(&mut Budget::full()) {
             is_meant(&matcher, "web-a");
         }
     }
 
     #[test]
-    fn no_heap_of_words_breaks_the_parser(
+    fn no_sequence_of_words_makes_the_parser_panic(
         text in "(not |and |or |\\( ?| ?\\)|G@os:[a-z*]{1,3} |E@w[.(|)]{0,3} |L@a,b |web\\* |\\[ |ä ){0,40}"
     ) {
         if let Ok(matcher) = target(TargetKind::Compound, &text).matcher(&mut Budget::full()) {
@@ -266,8 +274,10 @@ proptest! {
     }
 
     #[test]
-    fn a_compound_means_its_boolean_value((text, expect) in expressions()) {
-        let matcher = target(TargetKind::Compound, &text).matcher(&mut Budget::full()).map_err(|error| TestCaseError::fail(error.to_string()))?;
+    fn a_compound_target_evaluates_like_its_boolean_formula((text, expect) in expressions()) {
+        let matcher = target(TargetKind::Compound, &text)
+            .matcher(&mut Budget::full())
+            .map_err(|error| TestCaseError::fail(error.to_string()))?;
         prop_assert_eq!(is_meant(&matcher, "web-a"), expect, "{}", text);
     }
 }

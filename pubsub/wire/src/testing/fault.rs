@@ -1,24 +1,27 @@
-//! Fault points: named places at which a test makes a process die, wait or fail.
+//! Fault injection. A fault point is a named place in the code at which a test can make the process
+//! die, sleep or fail.
 //!
 //! ```text
-//!   fault_point!("log.sync.before")                      nothing, unless armed: panic, abort, sleep
-//!   fault_point!("log.sync.before", cause => return …)   also: error, with what the code does with one
+//!   fault_point!("log.sync.before")                     may panic, abort or sleep, if armed
+//!   fault_point!("log.sync.before", cause => return …)  may also fail; the expression handles it
 //!
-//!   SALTERN_FAULTS="log.sync.before=abort@3;publish.after=sleep:200@1+"     armed from the start
-//!   SALTERN_FAULT_SOCKET=/path    a unix socket that takes lines: `arm SPEC`, `clear`, `list`
+//!   SALTERN_FAULTS="log.sync.before=abort@3;publish.after=sleep:200@1+"   arms faults at start-up
+//!   SALTERN_FAULT_SOCKET=/path   a Unix socket for the commands `arm SPEC`, `clear` and `list`
 //! ```
 //!
-//! Supervisors have no socket of their own: each takes what is due from its minion's when it
-//! starts. A fault of theirs counts supervisors, so `job.run.before=abort@3` happens in the third
-//! one from now on.
+//! Each time the code passes a point is a hit. An action fires once, at the hit that it names
+//! (`@3`), or at every hit from that one on (`@3+`).
 //!
-//! **Invariants.** Without the feature `faults` the macro is nothing at all, and there is no code,
-//! no name and no socket. With it the program does not compile without debug assertions: no release
-//! can contain a fault point. Every name stands in [`POINTS`], which the compiler checks. An action
-//! fires once, at the hit that it names, or from that hit on (`@3+`).
+//! Job supervisors have no control socket of their own. When a supervisor starts, it fetches the
+//! faults that are due from its minion's socket. For these faults each supervisor counts as one
+//! hit, so `job.run.before=abort@3` fires in the third supervisor from now.
 //!
-//! **It refuses** an unknown name or action, and `error` at a point whose code has nothing to do
-//! with one: a fault that was asked for and does not happen would make a test worth nothing.
+//! Without the feature `faults`, the macro expands to nothing, so the program has no code, names or
+//! socket for faults. With the feature, the program compiles only with debug assertions, so no
+//! release can contain a fault point. The compiler checks that every name is listed in [`POINTS`].
+//!
+//! Unknown names and actions are rejected, and so is `error` at a point that cannot handle an
+//! error. A test would be worthless if a fault that it requested silently did not happen.
 
 #[cfg(all(feature = "faults", not(debug_assertions)))]
 compile_error!(
@@ -27,14 +30,14 @@ compile_error!(
      saltern-minion -p saltern-cli`)"
 );
 
-/// A named place.
+/// A named place in the code at which a test can inject a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Point {
-    /// Its name: the thing, what happens to it, before or after.
+    /// The point's name, in the form `subject.action.before` or `subject.action.after`.
     pub name: &'static str,
-    /// Which program passes it.
+    /// The program whose code contains the point.
     pub program: Program,
-    /// Whether its code knows what to do with an error.
+    /// Whether the code at this point can handle an injected error.
     pub fallible: bool,
 }
 
@@ -53,7 +56,7 @@ const fn point(name: &'static str, program: Program, fallible: bool) -> Point {
     Point { name, program, fallible }
 }
 
-/// Every fault point there is.
+/// All fault points of all programs.
 pub const POINTS: [Point; 31] = {
     use Program::{Master, Minion, Supervisor};
 
@@ -92,9 +95,9 @@ pub const POINTS: [Point; 31] = {
     ]
 };
 
-/// The place of `name` in [`POINTS`].
+/// Returns the index of the fault point `name` in [`POINTS`], or `None` if there is no such point.
 #[must_use]
-pub const fn place_of(name: &str) -> Option<usize> {
+pub const fn index_of(name: &str) -> Option<usize> {
     let mut at = 0;
     while at < POINTS.len() {
         if same(POINTS[at].name.as_bytes(), name.as_bytes()) {
@@ -105,6 +108,7 @@ pub const fn place_of(name: &str) -> Option<usize> {
     None
 }
 
+/// Compares two byte slices in a `const` context, where `==` is not available.
 const fn same(a: &[u8], b: &[u8]) -> bool {
     if a.len() != b.len() {
         return false;
@@ -120,26 +124,27 @@ const fn same(a: &[u8], b: &[u8]) -> bool {
     true
 }
 
-/// Passes a fault point. See [the module](crate::testing::fault).
+/// Marks a fault point, and runs the action that a test has armed there, if any. See [the
+/// module](crate::testing::fault).
 #[cfg(feature = "faults")]
 #[macro_export]
 macro_rules! fault_point {
     ($name:literal) => {{
-        const PLACE: usize = $crate::testing::fault::place_of($name).expect("a name in POINTS");
-        // Its only outcome that needs an answer is refused at this point when it is armed.
-        let _ = $crate::testing::fault::pass(PLACE);
+        const INDEX: usize = $crate::testing::fault::index_of($name).expect("a name in POINTS");
+        // This cannot fail, because `error` cannot be armed at a point without an error handler.
+        let _ = $crate::testing::fault::pass(INDEX);
     }};
     ($name:literal, $cause:ident => $otherwise:expr) => {{
-        const PLACE: usize = $crate::testing::fault::place_of($name).expect("a name in POINTS");
+        const INDEX: usize = $crate::testing::fault::index_of($name).expect("a name in POINTS");
         const _: () =
-            assert!($crate::testing::fault::POINTS[PLACE].fallible, "a point that takes an error");
-        if let Err($cause) = $crate::testing::fault::pass(PLACE) {
+            assert!($crate::testing::fault::POINTS[INDEX].fallible, "a point that takes an error");
+        if let Err($cause) = $crate::testing::fault::pass(INDEX) {
             $otherwise
         }
     }};
 }
 
-/// Passes a fault point: nothing, in this build.
+/// Marks a fault point. It expands to nothing, because the feature `faults` is off.
 #[cfg(not(feature = "faults"))]
 #[macro_export]
 macro_rules! fault_point {
@@ -147,8 +152,8 @@ macro_rules! fault_point {
     ($name:literal, $cause:ident => $otherwise:expr) => {};
 }
 
-/// Takes what the environment asks for. For the beginning of `main`; without the feature it does
-/// nothing.
+/// Does nothing, because the feature `faults` is off. With the feature, `main` calls this first to
+/// arm the faults that the environment requests.
 #[cfg(not(feature = "faults"))]
 pub fn start() {}
 
@@ -157,7 +162,7 @@ pub use armed::{Action, Fault, FaultSpecError, arm, clear, hits, parse, pass, st
 
 #[cfg(feature = "faults")]
 mod armed {
-    use super::{POINTS, Program, place_of};
+    use super::{POINTS, Program, index_of};
     use parking_lot::{Mutex, MutexGuard};
     use std::io::{BufRead, BufReader, Write};
     use std::os::unix::net::{UnixListener, UnixStream};
@@ -165,33 +170,35 @@ mod armed {
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
     use std::time::Duration;
 
-    /// What happens at a point.
+    /// The effect of an injected fault.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub enum Action {
         /// The thread panics.
         Panic,
-        /// The process dies at once, as under kill -9: nothing is flushed, nothing is dropped.
+        /// The process dies immediately, as with `kill -9`. Nothing is flushed and no destructor
+        /// runs.
         Abort,
-        /// The thread waits.
+        /// The thread sleeps for this long.
         Sleep(Duration),
-        /// The code is told that what it does has failed.
+        /// The operation at the fault point fails with an error.
         Error,
     }
 
-    /// An action, and when it happens.
+    /// A fault to inject: the fault point, the action, and the hit at which it fires.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct Fault {
-        /// The point, by its place in [`POINTS`].
-        pub place: usize,
-        /// What happens.
+        /// The index of the fault point in [`POINTS`].
+        pub index: usize,
+        /// The action to run.
         pub action: Action,
-        /// At which hit after arming, from 1.
+        /// The hit at which the fault fires. The first time that the code passes the point after
+        /// arming is hit 1.
         pub hit: u64,
-        /// Also at every later hit.
-        pub onwards: bool,
+        /// Whether the fault also fires at every later hit.
+        pub repeats: bool,
     }
 
-    /// Why a fault cannot be armed.
+    /// The error for a fault specification that cannot be parsed or armed.
     #[derive(Debug, thiserror::Error)]
     #[error(
         "{spec:?} is no fault: {cause}; write NAME=panic|abort|error|sleep:MS, \
@@ -202,13 +209,16 @@ mod armed {
         cause: String,
     }
 
+    /// A fault that is waiting to fire.
     struct Armed {
         fault: Fault,
-        /// Hits still to come before it happens.
-        left: u64,
+        /// The number of hits until the fault fires, including the hit at which it does.
+        hits_left: u64,
     }
 
-    static ANY: AtomicBool = AtomicBool::new(false);
+    /// Whether any fault may be armed. It lets unarmed processes skip the lock.
+    static ANY_ARMED: AtomicBool = AtomicBool::new(false);
+    /// The number of times that each fault point was passed, in the order of [`POINTS`].
     static HITS: [AtomicU64; POINTS.len()] = [const { AtomicU64::new(0) }; POINTS.len()];
     static ARMED: Mutex<Vec<Armed>> = Mutex::new(Vec::new());
 
@@ -216,73 +226,83 @@ mod armed {
         ARMED.lock()
     }
 
-    /// Reads one fault.
+    /// Parses one fault specification, such as `log.sync.before=sleep:20@3+`.
+    ///
+    /// Fails if the syntax is wrong, the point or action is unknown, or the action is `error` and
+    /// the point cannot handle an error.
     pub fn parse(spec: &str) -> Result<Fault, FaultSpecError> {
-        let refuse = |cause: String| FaultSpecError { spec: spec.into(), cause };
+        let invalid = |cause: String| FaultSpecError { spec: spec.into(), cause };
         let (name, rest) =
-            spec.trim().split_once('=').ok_or_else(|| refuse("there is no `=`".into()))?;
-        let place =
-            place_of(name).ok_or_else(|| refuse(format!("there is no fault point {name:?}")))?;
+            spec.trim().split_once('=').ok_or_else(|| invalid("there is no `=`".into()))?;
+        let index =
+            index_of(name).ok_or_else(|| invalid(format!("there is no fault point {name:?}")))?;
+
+        // Without an `@`, the fault fires at the first hit.
         let (action, when) = rest.split_once('@').unwrap_or((rest, "1"));
         let action = match action.split_once(':').unwrap_or((action, "")) {
             ("panic", "") => Action::Panic,
             ("abort", "") => Action::Abort,
-            ("error", "") if POINTS[place].fallible => Action::Error,
-            ("error", "") => return Err(refuse(format!("{name} takes no error"))),
+            ("error", "") if POINTS[index].fallible => Action::Error,
+            ("error", "") => return Err(invalid(format!("{name} takes no error"))),
             ("sleep", ms) => {
                 let ms = ms
                     .parse()
-                    .map_err(|_| refuse(format!("{ms:?} is no number of milliseconds")))?;
+                    .map_err(|_| invalid(format!("{ms:?} is no number of milliseconds")))?;
                 Action::Sleep(Duration::from_millis(ms))
             }
-            _ => return Err(refuse(format!("there is no action {action:?}"))),
+            _ => return Err(invalid(format!("there is no action {action:?}"))),
         };
 
-        let (number, onwards) =
+        // A trailing `+` makes the fault fire at every later hit too.
+        let (number, repeats) =
             when.strip_suffix('+').map_or((when, false), |number| (number, true));
         let hit = number.parse().ok().filter(|hit| *hit > 0);
         let hit = hit.ok_or_else(|| {
-            refuse(format!("{number:?} is no number of a hit, they count from 1"))
+            invalid(format!("{number:?} is no number of a hit, they count from 1"))
         })?;
-        Ok(Fault { place, action, hit, onwards })
+        Ok(Fault { index, action, hit, repeats })
     }
 
-    /// Arms `fault`, in place of what was armed at its point.
+    /// Arms `fault`, replacing any fault that was armed at the same point.
     pub fn arm(fault: Fault) {
         let mut armed = armed();
-        armed.retain(|other| other.fault.place != fault.place);
-        armed.push(Armed { fault, left: fault.hit });
-        ANY.store(true, Ordering::Release);
+        armed.retain(|other| other.fault.index != fault.index);
+        armed.push(Armed { fault, hits_left: fault.hit });
+        ANY_ARMED.store(true, Ordering::Release);
     }
 
-    /// Disarms everything.
+    /// Disarms all faults.
     pub fn clear() {
         armed().clear();
-        ANY.store(false, Ordering::Release);
+        ANY_ARMED.store(false, Ordering::Release);
     }
 
-    /// How often each point was passed, in the order of [`POINTS`].
+    /// Returns how often each fault point was passed, in the order of [`POINTS`].
     #[must_use]
     pub fn hits() -> Vec<u64> {
         HITS.iter().map(|hits| hits.load(Ordering::Relaxed)).collect()
     }
 
-    /// Passes the point at `place`. An error is what the code is to fail with.
-    pub fn pass(place: usize) -> Result<(), String> {
+    /// Records a hit of the fault point with this `index` in [`POINTS`], and runs the armed action
+    /// if it is due. The action may sleep, panic or abort.
+    ///
+    /// Fails if the action is `error`. The caller must then fail with the returned message.
+    pub fn pass(index: usize) -> Result<(), String> {
         start();
-        let hit = HITS[place].fetch_add(1, Ordering::Relaxed) + 1;
-        if !ANY.load(Ordering::Acquire) {
+        let hit = HITS[index].fetch_add(1, Ordering::Relaxed) + 1;
+        if !ANY_ARMED.load(Ordering::Acquire) {
             return Ok(());
         }
-        let Some(action) = due(place) else { return Ok(()) };
-        let name = POINTS[place].name;
+        let Some(action) = take_due_action(index) else { return Ok(()) };
+        let name = POINTS[index].name;
 
-        // The test that armed it looks for this line: a fault that was not seen did not happen.
+        // The test that armed the fault looks for this line to confirm that the fault fired.
         eprintln!("fault point {name}: {action:?} at hit {hit}");
 
         match action {
             Action::Panic => panic!("the fault point {name}"),
             Action::Abort => std::process::abort(),
+            #[expect(clippy::disallowed_methods, reason = "the fault is to block this thread")]
             Action::Sleep(pause) => {
                 std::thread::sleep(pause);
                 Ok(())
@@ -291,25 +311,28 @@ mod armed {
         }
     }
 
-    /// The action that is due at this hit, if any.
-    fn due(place: usize) -> Option<Action> {
+    /// Counts a hit against the fault that is armed at the point `index`, and returns its action if
+    /// it fires now. A fault that fires only once is then disarmed.
+    fn take_due_action(index: usize) -> Option<Action> {
         let mut armed = armed();
-        let at = armed.iter().position(|armed| armed.fault.place == place)?;
+        let at = armed.iter().position(|armed| armed.fault.index == index)?;
         let found = &mut armed[at];
-        found.left = found.left.saturating_sub(1);
-        if found.left > 0 {
+        found.hits_left = found.hits_left.saturating_sub(1);
+        if found.hits_left > 0 {
             return None;
         }
 
         let action = found.fault.action;
-        if !found.fault.onwards {
+        if !found.fault.repeats {
             armed.remove(at);
         }
         Some(action)
     }
 
-    /// Takes what the environment asks for, once. An invalid spec ends the process: the test relies
-    /// on it.
+    /// Arms the faults in `SALTERN_FAULTS` and opens the control socket `SALTERN_FAULT_SOCKET`.
+    /// Only the first call has an effect.
+    ///
+    /// An invalid specification aborts the process, because the test relies on the fault.
     pub fn start() {
         static STARTED: OnceLock<()> = OnceLock::new();
         STARTED.get_or_init(|| {
@@ -333,11 +356,14 @@ mod armed {
         });
     }
 
-    /// Serves the control socket; a supervisor, which inherits its minion's environment, asks there
-    /// what is due. It must not serve the socket even if its minion is dead: the next minion will.
+    /// Serves the control socket at `path` on a new thread.
+    ///
+    /// A job supervisor inherits this path from its minion, and instead fetches its faults from
+    /// there. It must not serve the socket even if its minion is dead, because the next minion
+    /// will.
     fn listen(path: &std::path::Path) {
         if std::env::args_os().nth(1).is_some_and(|argument| argument == "supervise") {
-            take(path).into_iter().for_each(arm);
+            fetch_supervisor_faults(path).into_iter().for_each(arm);
             return;
         }
 
@@ -355,8 +381,9 @@ mod armed {
         }
     }
 
-    /// What is due in this supervisor. None if its minion is dead.
-    fn take(path: &std::path::Path) -> Vec<Fault> {
+    /// Fetches the faults for this job supervisor from its minion's control socket. Returns an
+    /// empty list if the minion is dead.
+    fn fetch_supervisor_faults(path: &std::path::Path) -> Vec<Fault> {
         let Ok(mut minion) = UnixStream::connect(path) else { return Vec::new() };
         let mut line = String::new();
         if writeln!(minion, "take").is_err() || BufReader::new(minion).read_line(&mut line).is_err()
@@ -366,11 +393,12 @@ mod armed {
         line.trim().split(';').filter_map(|spec| parse(spec).ok()).collect()
     }
 
-    /// The faults of supervisors that are due in the one that asks now.
-    fn hand_out() -> String {
+    /// Counts a newly started job supervisor as one hit of every supervisor fault point. Returns
+    /// the faults that are due in that supervisor, separated by `;`.
+    fn take_supervisor_faults() -> String {
         let of_supervisors = |point: &&super::Point| point.program == Program::Supervisor;
         let due = POINTS.iter().filter(of_supervisors).filter_map(|point| {
-            let action = match due(place_of(point.name)?)? {
+            let action = match take_due_action(index_of(point.name)?)? {
                 Action::Panic => "panic".to_owned(),
                 Action::Abort => "abort".to_owned(),
                 Action::Error => "error".to_owned(),
@@ -381,18 +409,20 @@ mod armed {
         due.collect::<Vec<_>>().join(";")
     }
 
-    /// Answers every line of one caller with one line: `ok`, hits by name, or what is wrong.
+    /// Serves one client of the control socket, replying to each command line with one line.
     fn serve(caller: UnixStream) {
-        let Ok(mut answers) = caller.try_clone() else { return };
+        let Ok(mut replies) = caller.try_clone() else { return };
         for line in BufReader::new(caller).lines() {
             let Ok(line) = line else { return };
-            if writeln!(answers, "{}", answer(line.trim())).is_err() {
+            if writeln!(replies, "{}", run_command(line.trim())).is_err() {
                 return;
             }
         }
     }
 
-    fn answer(line: &str) -> String {
+    /// Runs one control command and returns the reply: `ok`, the hit counts, a supervisor's faults,
+    /// or an error message.
+    fn run_command(line: &str) -> String {
         match line.split_once(' ').unwrap_or((line, "")) {
             ("arm", spec) => match parse(spec) {
                 Ok(fault) => {
@@ -405,7 +435,7 @@ mod armed {
                 clear();
                 "ok".into()
             }
-            ("take", "") => hand_out(),
+            ("take", "") => take_supervisor_faults(),
             ("list", "") => {
                 let rows =
                     POINTS.iter().zip(hits()).map(|(point, hits)| format!("{}={hits}", point.name));
@@ -420,15 +450,15 @@ mod armed {
         use super::*;
 
         #[test]
-        fn a_wish_is_read_and_a_wrong_one_is_named() {
+        fn a_fault_spec_is_parsed_and_errors_are_explained() {
             let fault = parse("log.sync.before=sleep:20@3+").expect("a fault");
-            assert_eq!(POINTS[fault.place].name, "log.sync.before");
+            assert_eq!(POINTS[fault.index].name, "log.sync.before");
             assert_eq!(
-                (fault.action, fault.hit, fault.onwards),
+                (fault.action, fault.hit, fault.repeats),
                 (Action::Sleep(Duration::from_millis(20)), 3, true)
             );
 
-            for (wrong, says) in [
+            for (wrong, expected_message) in [
                 ("log.sync.before", "there is no `=`"),
                 ("log.sync=abort", "there is no fault point \"log.sync\""),
                 ("publish.after=error", "takes no error"),
@@ -436,30 +466,34 @@ mod armed {
                 ("publish.after=sleep:soon", "\"soon\" is no number of milliseconds"),
                 ("publish.after=abort@0", "count from 1"),
             ] {
-                let refused = parse(wrong).expect_err(wrong).to_string();
-                assert!(refused.contains(says), "{refused}");
+                let message = parse(wrong).expect_err(wrong).to_string();
+                assert!(message.contains(expected_message), "{message}");
             }
         }
 
-        /// One test, because the table of armed faults is the process's.
+        /// This is a single test, because all tests of the process share the table of armed faults.
         #[test]
-        fn a_fault_happens_at_its_hit_and_once() {
-            let place = place_of("snapshot.rename.before").expect("a point");
+        fn a_fault_fires_at_the_requested_hits() {
+            let index = index_of("snapshot.rename.before").expect("a point");
             arm(parse("snapshot.rename.before=error@2").expect("a fault"));
-            let failed: Vec<_> = (0..4).map(|_| pass(place).is_err()).collect();
+            let failed: Vec<_> = (0..4).map(|_| pass(index).is_err()).collect();
             assert_eq!(failed, [false, true, false, false]);
 
             arm(parse("snapshot.rename.before=error@2+").expect("a fault"));
-            let failed: Vec<_> = (0..4).map(|_| pass(place).is_err()).collect();
+            let failed: Vec<_> = (0..4).map(|_| pass(index).is_err()).collect();
             assert_eq!(failed, [false, true, true, true]);
-            assert_eq!(answer("clear"), "ok");
-            assert!(pass(place).is_ok());
-            assert!(answer("list").contains("snapshot.rename.before=9"), "{}", answer("list"));
-            assert!(answer("arm nothing").contains("no `=`"));
+            assert_eq!(run_command("clear"), "ok");
+            assert!(pass(index).is_ok());
+            assert!(
+                run_command("list").contains("snapshot.rename.before=9"),
+                "{}",
+                run_command("list")
+            );
+            assert!(run_command("arm nothing").contains("no `=`"));
 
-            // A supervisor's fault counts those who ask for it.
-            assert_eq!(answer("arm job.run.after=sleep:70@2"), "ok");
-            let handed: Vec<_> = (0..3).map(|_| answer("take")).collect();
+            // For a supervisor's fault, each `take` command counts as one hit.
+            assert_eq!(run_command("arm job.run.after=sleep:70@2"), "ok");
+            let handed: Vec<_> = (0..3).map(|_| run_command("take")).collect();
             assert_eq!(handed, ["", "job.run.after=sleep:70", ""]);
         }
     }

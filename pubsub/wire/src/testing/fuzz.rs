@@ -1,34 +1,39 @@
-//! What all fuzz targets share: one way to make inputs, one way to run, one line that says what was
-//! run. For tests only.
+//! The harness that all fuzz targets share. It generates the inputs, runs the target, and prints a
+//! summary. It is compiled only for tests.
 //!
 //! ```text
 //!   #[test]
 //!   fn fuzz_thing() {
-//!       saltern_wire::keep!("thing", "small", encode(&thing()));            a valid input for the corpus
-//!       saltern_wire::fuzz!("thing", |bytes| decode::<Thing>(bytes).is_ok());   true means: accepted
+//!       // Offer a valid input for the corpus.
+//!       saltern_wire::keep!("thing", "small", encode(&thing()));
+//!       // The closure returns whether the parser accepted the input.
+//!       saltern_wire::fuzz!("thing", |bytes| decode::<Thing>(bytes).is_ok());
 //!   }
 //! ```
 //!
-//! An input is what a random script makes of the corpus, the files in
-//! `CRATE/tests/corpus/<parser>/`: mostly one of them with some bits flipped, bytes cut, inserted,
-//! doubled, lengths overwritten, or another one spliced in; sometimes rubbish. The script comes
-//! from bolero, so `cargo bolero test fuzz_thing` guides it by coverage where a nightly toolchain
-//! is.
+//! Inputs are derived from the corpus, which is the files in `CRATE/tests/corpus/<parser>/`. A
+//! script, which is a string of random bytes, picks a file and mutates it. It may flip bits,
+//! delete, insert or repeat bytes, overwrite length fields, or splice in another file. Sometimes
+//! the input is just random bytes. The scripts come from bolero, so with a nightly toolchain
+//! `cargo bolero test fuzz_thing` guides them by coverage.
 //!
 //! - By default a target runs for less than a second. `SALTERN_FUZZ_EXECUTIONS=1000000` runs that
 //!   many inputs and prints `fuzz thing: 1000000 executions, 52310 accepted`.
-//! - `SALTERN_FUZZ_KEEP=1` writes what [`keep!`](crate::keep) is given to the corpus, which is then
+//! - `SALTERN_FUZZ_KEEP=1` writes the inputs given to [`keep!`](crate::keep) to the corpus, to be
 //!   committed.
-//! - Every file of a corpus is run as it is first, and has to be accepted; one whose name begins
-//!   with `refused` is an input that once did harm, and only has to do none.
-//! - Every input has to keep the [`Limits`] of its target: peak memory and steps, as functions of
-//!   its length. The most expensive input so far is mutated further, so a run climbs towards the
-//!   worst case. A crate with fuzz targets has `allocation-counter` among its dev-dependencies; as
-//!   it sets the global allocator, this crate cannot bring it along.
+//! - Every corpus file is first run unchanged and must be accepted. The exception is a file whose
+//!   name begins with `refused`. Such a file once triggered a bug, and only must not trigger one
+//!   again.
+//! - Every input must stay within the target's [`Limits`] on peak memory and steps, which depend on
+//!   the input's length. The most expensive input so far is mutated further, so a run moves towards
+//!   the worst case.
 //!
-//! **Invariants.** A target that panics fails, and its shrunk input is printed in hexadecimal. What
-//! a target does for one input depends on nothing else, so that the same seed
-//! (`BOLERO_RANDOM_SEED`, printed) gives the same end.
+//! A crate with fuzz targets needs `allocation-counter` as a dev-dependency. This crate cannot
+//! supply it, because it replaces the global allocator.
+//!
+//! A target fails if it panics, and the shrunk input is then printed in hexadecimal. A target's
+//! behaviour must depend only on its input, so that the same seed gives the same result. The seed
+//! is printed and can be set with `BOLERO_RANDOM_SEED`.
 
 pub use bolero;
 
@@ -37,20 +42,22 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::time::Duration;
 
-/// Executions of a short run, at most.
+/// The maximum number of executions in a default fuzz run.
 const EXECUTIONS_SHORT: usize = 20_000;
 
-/// Time of a short run, at most. A suite has some dozens of targets.
+/// The maximum duration of a default fuzz run. It is short because a test suite has dozens of
+/// targets.
 const TIME_SHORT: Duration = Duration::from_millis(700);
 
-/// Longest script, in bytes; also the longest rubbish.
+/// The maximum length of a mutation script, in bytes. It also limits purely random inputs.
 pub const SCRIPT_BYTES_MAX: usize = 1024;
 
-/// Longest input that comes of a mutation, in bytes: a few times the largest corpus file.
+/// The maximum length of a mutated input, in bytes. It is a few times the size of the largest
+/// corpus file.
 const INPUT_BYTES_MAX: usize = 64 * 1024;
 
-/// Lengths that parsers trip over.
-const LENGTHS: [u64; 16] = [
+/// Boundary values that often break parsers when they appear in a length field.
+const BOUNDARY_LENGTHS: [u64; 16] = [
     0,
     1,
     0x7f,
@@ -69,34 +76,35 @@ const LENGTHS: [u64; 16] = [
     u64::MAX,
 ];
 
-/// Every so many scripts, one is applied to the most expensive input too.
+/// The interval, in scripts, at which a script is also applied to the most expensive input so far.
 const CLIMB_EVERY: u64 = 8;
 
-/// What one input may cost: a fixed amount, and so much more for each of its bytes.
+/// The memory and steps that a fuzz target may use for one input. Each limit is a fixed amount plus
+/// an amount per byte of input.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Peak memory of the calling thread for the empty input, in bytes.
+    /// The peak memory that the calling thread may allocate for the empty input, in bytes.
     pub bytes: u64,
-    /// Further peak memory for each byte of input.
+    /// The additional peak memory allowed per byte of input, in bytes.
     pub bytes_per_byte: u64,
-    /// Steps for the empty input.
+    /// The budget steps allowed for the empty input.
     pub steps: u64,
-    /// Further steps for each byte of input.
+    /// The additional budget steps allowed per byte of input.
     pub steps_per_byte: u64,
 }
 
 impl Limits {
-    /// The limits of a plain decoder, which counts no steps.
+    /// The limits for a plain decoder, which counts no steps.
     ///
-    /// serde reserves up to 1 MiB for each sequence that claims to be long. One byte of input may
-    /// become a value of 72 bytes, in a vector that doubles, and targets hold a decoded input twice
-    /// to compare it.
+    /// The fixed amount allows for serde, which reserves up to 1 MiB for each sequence that claims
+    /// to be long. One byte of input may become a 72-byte value, in a vector that grows by
+    /// doubling, and fuzz targets hold two decoded copies to compare them.
     pub const DECODER: Self =
         Self { bytes: 4 << 20, bytes_per_byte: 512, steps: 0, steps_per_byte: 0 };
 
-    /// The limits of a parser that compiles a target. A counted repetition is expensive at any
-    /// length, so they are those of its budget, with room for the compiler of one regular
-    /// expression.
+    /// The limits for a parser that compiles a minion target. A counted repetition is expensive
+    /// even in a short input, so the limits are those of the full pattern budget, plus memory for
+    /// compiling one regular expression.
     pub const TARGET: Self = Self {
         bytes: TARGET_MEMORY_BYTES_MAX as u64 + (4 << 20),
         bytes_per_byte: 0,
@@ -105,12 +113,12 @@ impl Limits {
     };
 }
 
-/// What a target reports about one input. A `bool` converts to it, with no steps.
+/// The result that a fuzz target reports for one input. A `bool` converts to it, with zero steps.
 #[derive(Debug, Clone, Copy)]
 pub struct Verdict {
-    /// Whether the parser took the input.
+    /// Whether the parser accepted the input.
     pub accepted: bool,
-    /// The steps that its budget counted.
+    /// The number of steps that the parser's budget counted.
     pub steps: u64,
 }
 
@@ -120,11 +128,11 @@ impl From<bool> for Verdict {
     }
 }
 
-/// Runs a closure and returns the peak of the memory that it allocated, in bytes.
+/// A function that runs a closure and returns the peak memory that the closure allocated, in bytes.
 pub type Measure = fn(&mut dyn FnMut()) -> u64;
 
-/// Runs a fuzz target: `fuzz!("parser", |bytes: &[u8]| -> bool)`, or
-/// `fuzz!("parser", limits, target)` for one that is no plain decoder. See [the
+/// Runs a fuzz target, as in `fuzz!("parser", |bytes: &[u8]| -> bool)`. Use
+/// `fuzz!("parser", limits, target)` if the target is not a plain decoder. See [the
 /// module](crate::testing::fuzz).
 #[macro_export]
 macro_rules! fuzz {
@@ -136,7 +144,7 @@ macro_rules! fuzz {
         let measure: $crate::testing::fuzz::Measure =
             |work| ::allocation_counter::measure(work).bytes_max;
         let mut run = $crate::testing::fuzz::Run::new($parser, dir, $limits, measure, $target);
-        let (executions, time) = $crate::testing::fuzz::effort();
+        let (executions, time) = $crate::testing::fuzz::run_limits();
         $crate::testing::fuzz::bolero::check!()
             .with_iterations(executions)
             .with_test_time(time)
@@ -146,12 +154,12 @@ macro_rules! fuzz {
     }};
 }
 
-/// Offers a valid input to the corpus: `keep!("parser", "name", bytes)`. See [the
-/// module](crate::testing::fuzz).
+/// Offers a valid input to the fuzz corpus, as in `keep!("parser", "name", bytes)`. The file is
+/// written only if `SALTERN_FUZZ_KEEP` is set. See [the module](crate::testing::fuzz).
 #[macro_export]
 macro_rules! keep {
     ($parser:literal, $name:expr, $bytes:expr) => {
-        $crate::testing::fuzz::keep_in(
+        $crate::testing::fuzz::add_to_corpus(
             concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/", $parser),
             $name,
             &$bytes,
@@ -159,15 +167,17 @@ macro_rules! keep {
     };
 }
 
-/// How many executions, and for how long at most.
+/// Returns the maximum number of executions and the maximum duration of a fuzz run. If
+/// `SALTERN_FUZZ_EXECUTIONS` is set, it gives the number and there is no time limit. Panics if its
+/// value is not a number.
 #[must_use]
-pub fn effort() -> (usize, Duration) {
+pub fn run_limits() -> (usize, Duration) {
     match std::env::var("SALTERN_FUZZ_EXECUTIONS") {
-        Ok(wish) => {
-            let executions = wish.parse();
+        Ok(requested) => {
+            let executions = requested.parse();
             (
                 executions
-                    .unwrap_or_else(|_| panic!("SALTERN_FUZZ_EXECUTIONS={wish} is no number")),
+                    .unwrap_or_else(|_| panic!("SALTERN_FUZZ_EXECUTIONS={requested} is no number")),
                 Duration::MAX,
             )
         }
@@ -175,8 +185,9 @@ pub fn effort() -> (usize, Duration) {
     }
 }
 
-/// Writes `bytes` to the corpus in `dir` if it was asked for.
-pub fn keep_in(dir: &str, name: &str, bytes: &[u8]) {
+/// Writes `bytes` to the file `name` in the corpus directory `dir`, if `SALTERN_FUZZ_KEEP` is set.
+/// Panics if the write fails.
+pub fn add_to_corpus(dir: &str, name: &str, bytes: &[u8]) {
     if std::env::var_os("SALTERN_FUZZ_KEEP").is_some() {
         let write = std::fs::create_dir_all(dir)
             .and_then(|()| std::fs::write(Path::new(dir).join(name), bytes));
@@ -184,7 +195,7 @@ pub fn keep_in(dir: &str, name: &str, bytes: &[u8]) {
     }
 }
 
-/// One target at work.
+/// The state of one run of a fuzz target.
 pub struct Run<F> {
     parser: &'static str,
     corpus: Vec<Vec<u8>>,
@@ -196,21 +207,25 @@ pub struct Run<F> {
     scripts: u64,
     executions: u64,
     accepted: u64,
-    /// The last input that failed: when the run ends by it, the smallest that was found.
+    /// The last input that failed. After bolero has finished shrinking, this is the smallest
+    /// failing input that it found.
     failed: Option<Vec<u8>>,
 }
 
-/// An input and what it cost.
+/// The most expensive input of a fuzz run so far, with its peak memory and steps.
 struct Costliest {
     input: Vec<u8>,
     bytes: u64,
     steps: u64,
-    /// The shares of the two limits that it used, added up.
+    /// The sum of the fractions of the memory limit and the step limit that the input used.
     score: f64,
 }
 
 impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
-    /// Reads the corpus in `dir` and runs each file as it is.
+    /// Reads the corpus in `dir` and runs `target` on each file unchanged.
+    ///
+    /// Panics if the corpus is missing or empty, or if the target rejects a file whose name does
+    /// not begin with `may_be_rejected`.
     pub fn new(
         parser: &'static str,
         dir: &str,
@@ -238,11 +253,11 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
         for file in files {
             let bytes =
                 std::fs::read(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
-            let accepted = run.try_one(&bytes);
-            let refused =
+            let accepted = run.run_input(&bytes);
+            let may_be_rejected =
                 file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("refused"));
             assert!(
-                accepted || refused,
+                accepted || may_be_rejected,
                 "{} is refused: a corpus holds valid inputs",
                 file.display()
             );
@@ -256,21 +271,22 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
         run
     }
 
-    /// Runs the input that `script` makes.
+    /// Runs the target on the input that `script` derives from the corpus. Every few calls, it also
+    /// applies the script to the most expensive input so far.
     pub fn execute(&mut self, script: &[u8]) {
         let input = mutate(&self.corpus, script);
-        self.try_one(&input);
+        self.run_input(&input);
 
         self.scripts += 1;
         if self.scripts.is_multiple_of(CLIMB_EVERY)
             && let Some(costliest) = &self.costliest
         {
             let input = mutate(std::slice::from_ref(&costliest.input), script);
-            self.try_one(&input);
+            self.run_input(&input);
         }
     }
 
-    /// Says what was run.
+    /// Prints the number of executions and the cost of the most expensive input.
     pub fn report(self) {
         println!(
             "fuzz {}: {} executions, {} accepted",
@@ -285,10 +301,13 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
         }
     }
 
-    fn try_one(&mut self, input: &[u8]) -> bool {
+    /// Runs the target on `input` and returns whether it was accepted. Panics if the target panics
+    /// or exceeds its limits.
+    fn run_input(&mut self, input: &[u8]) -> bool {
         self.executions += 1;
 
-        // The panic is caught inside the measurement, which does not survive unwinding.
+        // Catch a panic inside the measurement, because the allocation counter does not survive
+        // unwinding.
         let target = &mut self.target;
         let mut outcome = Ok(Verdict::from(false));
         let bytes = (self.measure)(&mut || {
@@ -325,7 +344,7 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
     }
 }
 
-// bolero asks for it; after a panic nothing of a run is used but `failed`.
+// bolero requires unwind safety. After a panic, only the field `failed` is read.
 impl<F> std::panic::UnwindSafe for Run<F> {}
 impl<F> std::panic::RefUnwindSafe for Run<F> {}
 
@@ -342,7 +361,7 @@ impl<F> Drop for Run<F> {
     }
 }
 
-/// Reads a script. A script that has ended says zero.
+/// A cursor over the random bytes that drive a mutation. It yields zeros once they are used up.
 struct Script<'a>(&'a [u8]);
 
 impl Script<'_> {
@@ -352,7 +371,7 @@ impl Script<'_> {
         *first
     }
 
-    /// A number below `end`, or 0 if there is none.
+    /// Consumes three bytes and returns a number below `end`, or 0 if `end` is 0.
     fn below(&mut self, end: usize) -> usize {
         let wide = u32::from_le_bytes([self.byte(), self.byte(), self.byte(), 0]);
         usize::try_from(wide).unwrap_or(0) % end.max(1)
@@ -363,11 +382,14 @@ impl Script<'_> {
     }
 }
 
-/// What `script` makes of `corpus`. The empty script gives the first input as it is.
+/// Derives a fuzz input from `corpus`, using the bytes of `script` as random choices. An empty
+/// script gives the first corpus file unchanged.
 #[must_use]
 pub fn mutate(corpus: &[Vec<u8>], script: &[u8]) -> Vec<u8> {
     let mut script = Script(script);
     let kind = script.byte();
+
+    // One script in sixteen is used directly as a purely random input.
     if kind >= 240 {
         return script.0.to_vec();
     }
@@ -375,27 +397,30 @@ pub fn mutate(corpus: &[Vec<u8>], script: &[u8]) -> Vec<u8> {
     let at = script.below(corpus.len());
     let mut input = corpus.get(at).cloned().unwrap_or_default();
 
-    // Mostly one or two changes: more of them seldom come further than the first check.
+    // Prefer one or two changes, because an input with more seldom passes a parser's first check.
     let changes = [0, 1, 1, 1, 2, 2, 3, 6][usize::from(kind % 8)];
     for _ in 0..changes {
-        change(&mut input, corpus, &mut script);
+        mutate_once(&mut input, corpus, &mut script);
         input.truncate(INPUT_BYTES_MAX);
     }
 
     input
 }
 
-/// Makes one change.
-fn change(input: &mut Vec<u8>, corpus: &[Vec<u8>], script: &mut Script<'_>) {
-    let change = script.byte() % 10;
+/// Applies one mutation, chosen by `script`, to `input`.
+fn mutate_once(input: &mut Vec<u8>, corpus: &[Vec<u8>], script: &mut Script<'_>) {
+    let mutation = script.byte() % 10;
     let at = script.below(input.len() + 1);
     let len = script.below(16).min(input.len() - at);
-    match change {
+
+    match mutation {
+        // Flip one bit.
         0 | 1 => {
             if let Some(byte) = input.get_mut(at) {
                 *byte ^= 1 << (script.byte() % 8);
             }
         }
+        // Replace one byte with a boundary value or a random one.
         2 => {
             let value =
                 [0, 1, 0x7f, 0x80, 0xff, b' ', script.byte(), script.byte()][script.below(8)];
@@ -403,32 +428,37 @@ fn change(input: &mut Vec<u8>, corpus: &[Vec<u8>], script: &mut Script<'_>) {
                 *byte = value;
             }
         }
+        // Increment or decrement one byte.
         3 => {
             if let Some(byte) = input.get_mut(at) {
                 *byte = byte.wrapping_add([1, 255][usize::from(script.byte() % 2)]);
             }
         }
+        // Delete a range.
         4 => drop(input.drain(at..at + len)),
         5 => input.truncate(at),
+        // Insert random bytes.
         6 => {
             let count = 1 + script.below(12);
             let new = script.bytes(count);
             input.splice(at..at, new);
         }
         7 => {
-            // Something doubled, now and then so often that it is deep or long.
+            // Repeat a range, sometimes often enough to make the input very long or deeply nested.
             let times = [1, 1, 2, 300][usize::from(script.byte() % 4)];
             let doubled = input[at..at + len].repeat(times);
             input.splice(at..at, doubled);
         }
         8 => {
+            // Replace a range with a piece of another corpus file.
             let other = corpus.get(script.below(corpus.len())).map_or(&[][..], Vec::as_slice);
             let from = script.below(other.len() + 1);
             let to = from + script.below(other.len() - from + 1);
             input.splice(at..at + len, other[from..to].iter().copied());
         }
         _ => {
-            let value = LENGTHS[script.below(LENGTHS.len())]
+            // Overwrite a possible length field with a value within 1 of a boundary.
+            let value = BOUNDARY_LENGTHS[script.below(BOUNDARY_LENGTHS.len())]
                 .wrapping_add(u64::from(script.byte() % 3))
                 .wrapping_sub(1);
             let width = [1, 2, 4, 8][usize::from(script.byte() % 4)];
@@ -452,11 +482,14 @@ mod tests {
     fn an_input_that_exceeds_a_limit_fails_the_run() {
         let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/target");
         let limits = Limits { bytes: 1000, bytes_per_byte: 10, steps: 100, steps_per_byte: 1 };
+
+        // Runs a target that uses `bytes` of memory and `steps` steps for the one-byte input `!`.
+        // The limits for that input are 1,010 bytes and 101 steps.
         let passes = |bytes: usize, steps: u64| {
             let mut run = Run::new("test", dir, limits, MEASURE, |input: &[u8]| {
-                let is_tried = input == b"!";
-                std::hint::black_box(vec![0_u8; if is_tried { bytes } else { 0 }]);
-                Verdict { accepted: true, steps: if is_tried { steps } else { 0 } }
+                let is_expensive = input == b"!";
+                std::hint::black_box(vec![0_u8; if is_expensive { bytes } else { 0 }]);
+                Verdict { accepted: true, steps: if is_expensive { steps } else { 0 } }
             });
             catch_unwind(AssertUnwindSafe(|| run.execute(&[255, b'!']))).is_ok()
         };
@@ -502,6 +535,8 @@ mod tests {
         std::fs::create_dir_all(&dir).expect("a directory");
         std::fs::write(dir.join("one"), b"good").expect("a file");
         let dir = dir.to_str().expect("a name");
+
+        // The target panics on any input that begins with `G`.
         let mut run = Run::new("test", dir, Limits::DECODER, MEASURE, |bytes: &[u8]| {
             assert_ne!(bytes.first(), Some(&b'G'), "harm");
             true
@@ -509,10 +544,12 @@ mod tests {
         run.execute(&[0]);
         assert_eq!((run.executions, run.accepted), (2, 2));
 
+        // A script that begins with 255 passes its other bytes to the target unchanged.
         let harm = catch_unwind(AssertUnwindSafe(|| run.execute(&[255, b'G', 1])));
         assert!(harm.is_err());
         assert_eq!(run.failed.as_deref(), Some(b"G\x01".as_slice()));
 
+        // A target that rejects a corpus file fails too.
         run.failed = None;
         let refused = catch_unwind(|| {
             Run::new("test", dir, Limits::DECODER, MEASURE, |_: &[u8]| false).report()

@@ -1,9 +1,10 @@
-//! A cache of verified signatures, for a swarm, in which thousands of minions check the same ones.
-//! Off by default; a standalone minion or master never turns it on.
+//! A cache of verified signatures for the swarm, a load generator in which thousands of minions in
+//! one process check the same signatures. It is off by default, and a standalone minion or master
+//! never turns it on.
 //!
-//! **Invariants.** Whether a signature is genuine depends on key and bytes only, so remembering it
-//! changes nothing but time. Only what was found genuine is remembered, under a digest of all that
-//! the check depends on; the oldest goes first.
+//! A signature's validity depends only on the key and the bytes, so the cache affects only speed.
+//! It holds only successful checks, each as a digest of all its inputs, and evicts the oldest
+//! first.
 
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
@@ -11,7 +12,7 @@ use std::sync::OnceLock;
 
 static MEMO: OnceLock<Mutex<Memo>> = OnceLock::new();
 
-/// Digests of what was found genuine.
+/// A bounded set of digests of successful signature checks, which evicts the oldest first.
 #[derive(Debug)]
 struct Memo {
     known: BTreeSet<[u8; 32]>,
@@ -34,27 +35,28 @@ impl Memo {
     }
 }
 
-/// Remembers the newest `count_max` genuine signatures from now on, for the life of the process. A
-/// second call changes nothing.
+/// Enables the signature cache for the rest of the process's life, with space for the newest
+/// `count_max` valid signatures. A second call has no effect.
 pub fn turn_on(count_max: usize) {
     MEMO.get_or_init(|| {
         Mutex::new(Memo { known: BTreeSet::new(), order: VecDeque::new(), count_max })
     });
 }
 
-/// What a check depends on, as a digest; `None` while nothing is remembered.
+/// Returns the cache key for a signature check, which is a hash of all its inputs. Returns `None`
+/// if the cache is disabled.
 pub(crate) fn digest_of(key: &[u8; 32], framed: &[u8], signature: &[u8; 64]) -> Option<[u8; 32]> {
     MEMO.get()?;
-    // Both have a fixed length, so no two checks give the same bytes.
+    // The key and the signature have fixed lengths, so the concatenation is unambiguous.
     Some(*blake3::Hasher::new().update(key).update(signature).update(framed).finalize().as_bytes())
 }
 
-/// Whether it was found genuine before.
+/// Returns whether the signature check with this `digest` has succeeded before.
 pub(crate) fn is_known(digest: &[u8; 32]) -> bool {
     MEMO.get().is_some_and(|memo| memo.lock().known.contains(digest))
 }
 
-/// It was found genuine.
+/// Records that the signature check with this `digest` succeeded, if the cache is enabled.
 pub(crate) fn note(digest: [u8; 32]) {
     if let Some(memo) = MEMO.get() {
         memo.lock().note(digest);
@@ -82,6 +84,8 @@ mod tests {
         let one = Identity::from_seed([1; 32]);
         let other = Identity::from_seed([2; 32]);
         let signature = one.sign("a", b"message");
+
+        // The second round runs with the valid signature already cached.
         for _ in 0..2 {
             assert!(one.public_key().verify("a", b"message", &signature).is_ok());
             assert!(

@@ -4,7 +4,7 @@
 //! - [`planted`] switches on deliberate bugs, to show that the checkers find them.
 //! - `fuzz` holds the code that all fuzz targets share.
 //! - [`swarm`] defines the reports of a process that runs many minions.
-//! - [`memo`] caches verified signatures for such a process.
+//! - [`signature_cache`] caches verified signatures for such a process.
 //!
 //! The first three do nothing without the Cargo features `faults`, `planted` and `fuzzing`, which
 //! no release enables. Their macros (`fault_point!`, `fuzz!` and `keep!`) are exported from the

@@ -1,19 +1,19 @@
-//! Planted bugs: mistakes, made on purpose, that the harness has to notice.
+//! Planted bugs: deliberate mistakes that tests switch on, to prove that the checkers detect them.
 //!
 //! ```text
-//!   if planted::is(Planted::VoteNotPersisted) { return Ok(()) }      at the place where a programmer might have made it
+//!   if planted::is(Planted::VoteNotPersisted) { return Ok(()) }   where the mistake could be made
 //!
-//!   SALTERN_PLANTED=vote-not-persisted     a process that has it, from its start
-//!   planted::choose(Some(bug))             this thread has it, for as long as what is returned lives: the simulation
+//!   SALTERN_PLANTED=vote-not-persisted   enables the bug in a whole process
+//!   planted::choose(Some(bug))           enables it in this thread, for the simulation
 //! ```
 //!
-//! **Invariants.** Without the feature `planted` [`is`] is constant and false: there is no code, no
-//! name and no variable. With it the program does not compile without debug assertions: no release
-//! can contain one. At most one is chosen at a time. What a thread chose goes before what the
-//! process has, and touches no other thread.
+//! At most one bug is enabled at a time. A thread's choice overrides that of the process and
+//! affects no other thread. An unknown name aborts the process, because the test relies on the bug
+//! being present.
 //!
-//! **It refuses** a name that is not in the list: the process ends, because the test relies on the
-//! bug being there.
+//! Without the feature `planted`, [`is`] is a constant `false`, so the program contains neither the
+//! bugs, nor their names, nor the variable. With the feature, the program compiles only with debug
+//! assertions, so no release can contain a planted bug.
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]
 compile_error!(
@@ -22,48 +22,51 @@ compile_error!(
      saltern-minion -p saltern-cli`)"
 );
 
-/// What may be broken on purpose.
+/// A deliberate bug that a test can enable, to prove that the checkers detect it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Planted {
-    /// The log calls a group durable when it is written, and syncs it with the next one.
+    /// The Raft log reports a group of entries as durable once it is written, but syncs it only
+    /// with the next group.
     AcknowledgeBeforeFsync,
-    /// A vote is given and kept in memory only.
+    /// A master grants a Raft vote without writing it to disk.
     VoteNotPersisted,
-    /// One append in sixteen is acknowledged and never written to the log on disk.
+    /// A follower acknowledges one append in sixteen without writing it to the log on disk.
     FollowerAcksDroppedAppend,
-    /// A master lets minions attach without asking a majority how far the truth has come, or ever
-    /// having heard one.
+    /// A master lets minions attach without confirming with a majority that its replicated state is
+    /// current, even if it has never reached a majority.
     AuthenticateFromStaleFollower,
-    /// A minion's journal is written and not synced.
+    /// A minion writes its journal without syncing it.
     JournalNotFsynced,
-    /// Files are put in place by a rename, and the directory that names them is not synced.
+    /// A file is moved into place by a rename, but its directory is not synced.
     RenameWithoutDirsync,
-    /// The engine opens the log as it does by default, dropping everything behind a flipped bit,
-    /// and the mark is not checked.
+    /// The storage engine opens the log with its default recovery, which drops everything after a
+    /// flipped bit. The mark that would reveal the loss is not checked.
     DefaultWalRecovery,
-    /// A minion is told that its return is committed as soon as the return waits in the inbox.
+    /// A master confirms a return to its minion as committed while the return is still queued in
+    /// the inbox.
     ReturnAckedBeforeCommit,
     /// Mine values are ordered by the wall clock of their minion.
     MineByWallClock,
-    /// The leader publishes a job when it proposes it.
+    /// The leader publishes a job when it proposes it, before it is committed.
     FanOutBeforeCommit,
-    /// A snapshot brings all keys but the rejected ones.
+    /// A snapshot omits the rejected minion keys.
     SnapshotWithoutRejectedKeys,
-    /// A master that lost its disk goes on under its old id.
+    /// A master that lost its disk continues under its old id.
     ReusedNodeId,
-    /// A master goes on serving a minion whose key is rejected, and lets it come back.
+    /// A master keeps serving a minion whose key was rejected, and lets it reconnect.
     RejectedKeyServed,
-    /// Every master that is to hold a share of the CA's key is given all of it.
+    /// Every master that should get a share of the CA's key gets the whole key.
     WholeKeyEach,
-    /// A master that starts votes and follows at once, although its disk may be an older copy.
+    /// A starting master votes and follows a leader immediately, although its disk may be an older
+    /// copy.
     OldCopyVotes,
-    /// A revision of files is proposed as soon as one voter holds it.
+    /// A revision of files is proposed as soon as one voter holds it, instead of a majority.
     AnnounceBeforeMajority,
     /// A minion starts a batched job when it is offered, before the cluster has confirmed its slot.
     StartBeforeSlotConfirmed,
 }
 
-/// Whether this bug is chosen: never, in this build.
+/// Returns `false`, because no bug can be enabled without the feature `planted`.
 #[cfg(not(feature = "planted"))]
 #[must_use]
 pub const fn is(_bug: Planted) -> bool {
@@ -73,8 +76,8 @@ pub const fn is(_bug: Planted) -> bool {
 #[cfg(feature = "planted")]
 pub use chosen::{ALL, Chosen, UnknownBug, by_name, choose, is, name, start};
 
-/// Takes what the environment asks for. For the beginning of `main`; without the feature it does
-/// nothing.
+/// Does nothing, because the feature `planted` is off. With the feature, `main` calls this first to
+/// enable the bug that the environment names.
 #[cfg(not(feature = "planted"))]
 pub fn start() {}
 
@@ -84,7 +87,7 @@ mod chosen {
     use std::cell::Cell;
     use std::sync::OnceLock;
 
-    /// All of them and their names.
+    /// All planted bugs, each with its name for `SALTERN_PLANTED`.
     pub const ALL: [(Planted, &str); 17] = [
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
@@ -105,73 +108,79 @@ mod chosen {
         (Planted::StartBeforeSlotConfirmed, "start-before-slot-confirmed"),
     ];
 
-    /// What a process is told by.
+    /// The environment variable that enables a planted bug for a whole process.
     const VARIABLE: &str = "SALTERN_PLANTED";
 
     thread_local! {
-        /// What this thread has chosen; the outer `None` leaves it to the process.
-        static HERE: Cell<Option<Option<Planted>>> = const { Cell::new(None) };
+        /// This thread's override. `None` uses the process's setting, and `Some(None)` disables all
+        /// bugs.
+        static THREAD_OVERRIDE: Cell<Option<Option<Planted>>> = const { Cell::new(None) };
     }
 
-    /// Why a name is refused.
+    /// The error for a name that belongs to no planted bug.
     #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
     #[error("{name:?} is no planted bug: take one of {}", ALL.map(|(_, name)| name).join(", "))]
     pub struct UnknownBug {
         name: String,
     }
 
-    /// The bug of this name.
+    /// Returns the planted bug called `name`.
+    ///
+    /// Fails if there is no such bug. The error lists the valid names.
     pub fn by_name(name: &str) -> Result<Planted, UnknownBug> {
         let found = ALL.iter().find(|(_, found)| *found == name);
         found.map(|(bug, _)| *bug).ok_or_else(|| UnknownBug { name: name.into() })
     }
 
-    /// Its name.
+    /// Returns the name of `bug`, as used in `SALTERN_PLANTED`.
     #[must_use]
     pub fn name(bug: Planted) -> &'static str {
         ALL.iter().find(|(found, _)| *found == bug).map_or("", |(_, name)| name)
     }
 
-    /// Puts back what this thread had before.
+    /// A guard that restores this thread's previous choice of planted bug when it is dropped.
     #[derive(Debug)]
     pub struct Chosen {
-        before: Option<Option<Planted>>,
-        _of_this_thread: std::marker::PhantomData<*const ()>,
+        previous: Option<Option<Planted>>,
+        _not_send: std::marker::PhantomData<*const ()>,
     }
 
     impl Drop for Chosen {
         fn drop(&mut self) {
-            HERE.set(self.before);
+            THREAD_OVERRIDE.set(self.previous);
         }
     }
 
-    /// Has this thread run with `bug`, or with none whatever the process has, until what is
-    /// returned is dropped.
+    /// Enables `bug` in this thread until the returned guard is dropped. `None` disables all bugs
+    /// in this thread, even if the process has one.
     #[must_use]
     pub fn choose(bug: Option<Planted>) -> Chosen {
-        Chosen { before: HERE.replace(Some(bug)), _of_this_thread: std::marker::PhantomData }
+        Chosen { previous: THREAD_OVERRIDE.replace(Some(bug)), _not_send: std::marker::PhantomData }
     }
 
-    /// Whether this bug is chosen here.
+    /// Returns whether `bug` is enabled in this thread, either by [`choose`] or for the whole
+    /// process.
     #[must_use]
     pub fn is(bug: Planted) -> bool {
-        HERE.get().unwrap_or_else(of_process) == Some(bug)
+        THREAD_OVERRIDE.get().unwrap_or_else(process_bug) == Some(bug)
     }
 
-    /// Takes what the environment asks for, once. A wrong name ends the process.
+    /// Reads `SALTERN_PLANTED` and enables the bug that it names for this process. An unknown name
+    /// aborts the process.
     pub fn start() {
-        let _ = of_process();
+        let _ = process_bug();
     }
 
-    fn of_process() -> Option<Planted> {
-        static OF_PROCESS: OnceLock<Option<Planted>> = OnceLock::new();
-        *OF_PROCESS.get_or_init(|| {
-            let asked = std::env::var(VARIABLE).ok().filter(|name| !name.is_empty())?;
-            match by_name(&asked) {
+    /// Returns the bug that the environment enables for this process. The variable is read only
+    /// once.
+    fn process_bug() -> Option<Planted> {
+        static PROCESS_BUG: OnceLock<Option<Planted>> = OnceLock::new();
+        *PROCESS_BUG.get_or_init(|| {
+            let requested = std::env::var(VARIABLE).ok().filter(|name| !name.is_empty())?;
+            match by_name(&requested) {
                 Ok(bug) => {
-                    // The test that planted it looks for this line: a bug that is not there proves
-                    // nothing.
-                    eprintln!("planted on purpose: {asked}");
+                    // The test looks for this line to confirm that the bug is really enabled.
+                    eprintln!("planted on purpose: {requested}");
                     Some(bug)
                 }
                 Err(error) => {
@@ -187,7 +196,7 @@ mod chosen {
         use super::*;
 
         #[test]
-        fn a_thread_has_what_it_chose_and_no_other_has() {
+        fn a_chosen_bug_is_enabled_only_in_its_thread_until_the_guard_drops() {
             assert!(ALL.iter().all(|(bug, _)| !is(*bug)), "none by itself");
             let chosen = choose(by_name("reused-node-id").ok());
             assert!(is(Planted::ReusedNodeId) && !is(Planted::VoteNotPersisted));
@@ -205,7 +214,7 @@ mod chosen {
         }
 
         #[test]
-        fn every_bug_has_one_name_and_a_wrong_one_is_told_the_others() {
+        fn names_round_trip_and_an_unknown_name_lists_the_valid_ones() {
             for (bug, known) in ALL {
                 assert_eq!((by_name(known), name(bug)), (Ok(bug), known));
             }

@@ -1,86 +1,91 @@
-//! What a swarm says of itself: one JSON object a line.
+//! The output of a swarm, a load generator that runs many simulated minions in several worker
+//! processes. It prints one JSON object per line:
 //!
 //! ```text
-//!   {"figures":{…}}   how many minions are where, every so often and when asked
-//!   {"event":{…}}     one minion began or ceased to work, if events were asked for
-//!   {"done":{…}}      what became of an order
-//!   {"error":"…"}     what was wrong with a line of orders
+//!   {"figures":{…}}   statistics of all minions, periodically and on request
+//!   {"event":{…}}     one minion became ready or stopped being ready, if events are enabled
+//!   {"done":{…}}      the result of a command
+//!   {"error":"…"}     the reason why a command line was rejected
 //! ```
 //!
-//! Times are microseconds of the machine's wall clock, so that they can be held against those of
-//! others on the same machine.
+//! Times are in microseconds on the machine's wall clock, so that they can be compared with those
+//! of other processes on the same machine.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// One line.
+/// One line of the output of a swarm of simulated minions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Line {
-    /// How many minions are where.
+    /// Statistics of all minions.
     Figures(Box<Figures>),
-    /// One minion.
+    /// A change in one minion's connection.
     Event(Event),
-    /// What became of an order.
+    /// The result of a command.
     Done(Done),
-    /// What was wrong with a line of orders.
+    /// The reason why a command line was rejected.
     Error(String),
 }
 
-/// How many minions are where, and what they did since the swarm began.
+/// Statistics of a swarm of simulated minions: how many are in each state now, and counters since
+/// the swarm started.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Figures {
-    /// When these were taken.
+    /// The wall-clock time of these statistics, in microseconds.
     pub at_us: u64,
-    /// All minions.
+    /// The total number of minions.
     pub minions: usize,
-    /// Those that were told to stay away.
+    /// The number of minions that were ordered to stay offline.
     pub away: usize,
-    /// Those that were told to stand still.
+    /// The number of minions that were ordered to freeze.
     pub frozen: usize,
-    /// Those with a session with a master that they obey.
+    /// The number of minions that have a primary session with a master.
     pub attached: usize,
-    /// Those that are accepted and listen to their master's fan-out as well: they work.
+    /// The number of minions that are ready for jobs. They are attached, accepted and subscribed to
+    /// their master's broadcasts.
     pub ready: usize,
-    /// Those with a second session that waits.
+    /// The number of minions that have a standby session with a second master.
     pub standby: usize,
-    /// Those whose key waits for an operator.
+    /// The number of minions whose key waits for an operator's decision.
     pub pending: usize,
-    /// Those whose key is rejected, denied or deleted.
+    /// The number of minions whose key was rejected, denied or deleted.
     pub refused: usize,
-    /// How many are attached to each master.
+    /// The number of attached minions, by master name.
     pub masters: BTreeMap<String, usize>,
-    /// When the number of those that work changed last.
+    /// The wall-clock time at which `ready` last changed, in microseconds.
     pub ready_since_us: u64,
-    /// Functions that ran.
+    /// The number of function calls that ran.
     pub executed: u64,
-    /// Those that failed.
+    /// The number of function calls that failed.
     pub failed: u64,
-    /// Journalled jobs that ran.
+    /// The number of jobs that ran with a journal entry.
     pub jobs: u64,
-    /// Journalled jobs that began a second time on the same minion. It stays 0.
+    /// The number of journalled jobs that started a second time on the same minion. It must stay 0.
     pub doubled: u64,
-    /// Outcomes that wait to be committed.
+    /// The number of job results that are not committed yet.
     pub waiting: usize,
-    /// Times that a minion ceased to work without having been told to.
+    /// The number of times that a minion stopped being ready without being ordered to.
     pub lost: u64,
-    /// Sessions that were dialled.
+    /// The number of attempts to open a session.
     pub dials: u64,
-    /// Those that did not come about.
+    /// The number of attempts to open a session that failed.
     pub dials_failed: u64,
-    /// Sessions that were dialled to work through: the others are second ones, which wait.
+    /// The number of attempts to open a primary session. The rest of `dials` were for standby
+    /// sessions.
     pub attempts: u64,
-    /// Syncs of the journals.
+    /// The number of times that the minions synced their journals.
     pub syncs: u64,
-    /// Resident memory of the workers, in KiB.
+    /// The resident memory of the worker processes, in KiB.
     pub resident_kib: u64,
-    /// Processor time of the workers, in microseconds.
+    /// The CPU time of the worker processes, in microseconds.
     pub processor_us: u64,
 }
 
 impl Figures {
-    /// Adds those of another worker.
+    /// Merges the statistics of another worker process into these. Counts are added, and the later
+    /// of two times is kept.
     pub fn add(&mut self, other: &Self) {
         self.at_us = self.at_us.max(other.at_us);
         self.minions += other.minions;
@@ -111,36 +116,36 @@ impl Figures {
     }
 }
 
-/// One minion began or ceased to work.
+/// A report that one simulated minion became ready for jobs or stopped being ready.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Event {
-    /// Which.
+    /// The minion's id.
     pub minion: String,
-    /// The name of the master through which it works now; `None` if it does not.
+    /// The name of the master that now serves the minion, or `None` if the minion is not ready.
     pub master: Option<String>,
-    /// When.
+    /// The wall-clock time of the change, in microseconds.
     pub at_us: u64,
 }
 
-/// What became of an order.
+/// The result of a command to a swarm of simulated minions.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Done {
-    /// The order.
+    /// The command.
     pub order: String,
-    /// How many minions it was about.
+    /// The number of minions that the command applied to.
     pub minions: usize,
-    /// When it was given.
+    /// The wall-clock time at which the command was given, in microseconds.
     pub at_us: u64,
-    /// Who ran a marked call or a job.
+    /// Statistics of the runs of a marked call or a job, if the command requested them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mark: Option<Mark>,
-    /// The figures of now.
+    /// The swarm's current statistics, if the command requested them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub figures: Option<Box<Figures>>,
 }
 
 impl Done {
-    /// Adds what another worker did.
+    /// Merges another worker process's result for the same command into this one.
     pub fn add(&mut self, other: Self) {
         self.minions += other.minions;
         if let Some(theirs) = other.mark {
@@ -152,23 +157,24 @@ impl Done {
     }
 }
 
-/// Who ran a marked call or a job.
+/// Statistics of how often and when the minions of a swarm ran one job, or the calls that a test
+/// marked with one name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// How often it ran.
+    /// The number of runs.
     pub count: u64,
-    /// When it ran first; 0 if it did not.
+    /// The wall-clock time of the first run in microseconds, or 0 if there was none.
     pub first_us: u64,
-    /// When it ran last.
+    /// The wall-clock time of the last run, in microseconds.
     pub last_us: u64,
-    /// How many ran it at one time at most; of several workers an upper bound. Of journalled jobs
-    /// only.
+    /// The highest number of simultaneous runs, counted only for journalled jobs. Summed over
+    /// several workers, it is an upper bound.
     #[serde(default)]
     pub most: u64,
 }
 
 impl Mark {
-    /// It ran at `at_us`.
+    /// Records one run at the wall-clock time `at_us`, in microseconds.
     pub fn note(&mut self, at_us: u64) {
         self.add(&Self { count: 1, first_us: at_us, last_us: at_us, most: 0 });
     }

@@ -1,8 +1,8 @@
-//! What values of operators and minions may be, and how they are shown.
+//! Limits, parsing and display of the JSON values that come from operators and minions.
 //!
-//! Arguments, returns, grains and mine values pass through many readers, each of which wraps them
-//! in something of its own. They are bounded where they come in, so that whatever was taken can be
-//! read by all of them.
+//! Arguments, returns, grains and mine values pass through many components, each of which wraps
+//! them in further structure. Their depth is limited where they enter the system, so that every
+//! component can parse a value that was accepted.
 
 mod python;
 mod read;
@@ -13,39 +13,55 @@ pub use read::{TooComplex, from_word, from_yaml};
 use crate::Value;
 use crate::limits::{RETURN_DEPTH_MAX, VALUE_DEPTH_MAX};
 
-/// A value nests deeper than it may.
+/// The error for a value whose lists and mappings nest too deeply. It holds the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a value nests deeper than {0} lists and mappings: flatten it, or pass it as text")]
 pub struct TooDeep(usize);
 
-/// Refuses arguments, grains and mine values of which one nests deeper than [`VALUE_DEPTH_MAX`].
+/// Checks the nesting depth of arguments, grains or mine values.
+///
+/// Fails if any of `values` nests deeper than [`VALUE_DEPTH_MAX`].
 pub fn check_depth<'a>(values: impl IntoIterator<Item = &'a Value>) -> Result<(), TooDeep> {
     let all_fit = values.into_iter().all(|value| fits(value, VALUE_DEPTH_MAX));
     if all_fit { Ok(()) } else { Err(TooDeep(VALUE_DEPTH_MAX)) }
 }
 
-/// Refuses a return that nests deeper than [`RETURN_DEPTH_MAX`].
+/// Checks the nesting depth of a job's return value.
+///
+/// Fails if it nests deeper than [`RETURN_DEPTH_MAX`].
 pub fn check_return_depth(value: &Value) -> Result<(), TooDeep> {
     if fits(value, RETURN_DEPTH_MAX) { Ok(()) } else { Err(TooDeep(RETURN_DEPTH_MAX)) }
 }
 
-fn fits(value: &Value, left: usize) -> bool {
+/// Returns whether `value` has at most `levels_left` levels of lists and mappings.
+fn fits(value: &Value, levels_left: usize) -> bool {
     match value {
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => true,
-        Value::Array(items) => left > 0 && items.iter().all(|item| fits(item, left - 1)),
-        Value::Object(fields) => left > 0 && fields.values().all(|field| fits(field, left - 1)),
+        Value::Array(items) => {
+            levels_left > 0 && items.iter().all(|item| fits(item, levels_left - 1))
+        }
+        Value::Object(fields) => {
+            levels_left > 0 && fields.values().all(|field| fits(field, levels_left - 1))
+        }
     }
 }
 
-/// Whether a letter cannot be seen, or makes others appear elsewhere: controls, marks of direction
-/// (Unicode annex 9), joiners and spaces without width, and what is no letter. Code that displays
-/// untrusted text replaces them.
-pub fn is_hidden(letter: char) -> bool {
-    letter.is_control()
+/// Returns whether `character` is invisible or changes where other characters appear. Code that
+/// displays untrusted text replaces such characters.
+///
+/// These are control characters, directional marks (Unicode annex 9), zero-width joiners and
+/// spaces, and other formatting characters.
+pub fn is_hidden(character: char) -> bool {
+    character.is_control()
         || matches!(
-            letter,
-            '\u{061C}' | '\u{200B}'..='\u{200F}' | '\u{2028}'..='\u{202E}' | '\u{2060}'..='\u{206F}' | '\u{FEFF}'
-                | '\u{FFF9}'..='\u{FFFB}' | '\u{E0000}'..='\u{E007F}'
+            character,
+            '\u{061C}'
+                | '\u{200B}'..='\u{200F}'
+                | '\u{2028}'..='\u{202E}'
+                | '\u{2060}'..='\u{206F}'
+                | '\u{FEFF}'
+                | '\u{FFF9}'..='\u{FFFB}'
+                | '\u{E0000}'..='\u{E007F}'
         )
 }
 

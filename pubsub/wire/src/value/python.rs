@@ -1,9 +1,10 @@
-//! Values as Python's `repr` writes them, which trees and the readers of Salt's output expect.
+//! Formats values like Python's `repr`, which state trees and readers of Salt's output expect.
 
 use super::is_hidden;
 use crate::Value;
 
-/// `repr(value)`. The recursion is as deep as the value, which its parser has bounded.
+/// Formats `value` like Python's `repr`. The recursion is as deep as the value, whose depth was
+/// limited when it was parsed.
 pub fn repr(value: &Value) -> String {
     match value {
         Value::Null => "None".into(),
@@ -22,21 +23,21 @@ pub fn repr(value: &Value) -> String {
     }
 }
 
-/// `repr(text)`: in single quotes, unless only those occur in it. Letters that cannot be seen are
-/// written by number.
+/// Quotes `text` like Python's `repr`. It uses single quotes, unless the text contains single
+/// quotes and no double quotes. Invisible characters are written as numeric escapes.
 pub fn quoted(text: &str) -> String {
     let quote = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
     let mut out = String::from(quote);
-    for letter in text.chars() {
-        match letter {
+    for character in text.chars() {
+        match character {
             '\n' => out.push_str(r"\n"),
             '\r' => out.push_str(r"\r"),
             '\t' => out.push_str(r"\t"),
-            _ if letter == quote || letter == '\\' => out.extend(['\\', letter]),
-            _ if is_hidden(letter) || matches!(letter, '\u{a0}' | '\u{ad}') => {
-                out.push_str(&by_number(letter))
+            _ if character == quote || character == '\\' => out.extend(['\\', character]),
+            _ if is_hidden(character) || matches!(character, '\u{a0}' | '\u{ad}') => {
+                out.push_str(&by_number(character))
             }
-            _ => out.push(letter),
+            _ => out.push(character),
         }
     }
 
@@ -44,8 +45,9 @@ pub fn quoted(text: &str) -> String {
     out
 }
 
-fn by_number(letter: char) -> String {
-    match u32::from(letter) {
+/// Returns Python's numeric escape for `character`, such as `\x1b` or `\u202e`.
+fn by_number(character: char) -> String {
+    match u32::from(character) {
         number @ 0..=0xff => format!("\\x{number:02x}"),
         number @ 0x100..=0xffff => format!("\\u{number:04x}"),
         number => format!("\\U{number:08x}"),

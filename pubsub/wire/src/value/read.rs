@@ -1,7 +1,7 @@
-//! Values as people write them, in a word or in a YAML file.
+//! Parses the values that people write, as a command-line argument or in a YAML file.
 //!
-//! **Invariant.** Digits become a number only if that number prints as they were written: `3.10`,
-//! `007`, `1e3` and a jid stay text.
+//! Digits become a number only if that number prints exactly as it was written. So `3.10`, `007`,
+//! `1e3` and a jid stay strings.
 
 use crate::limits::VALUE_DEPTH_MAX;
 use crate::{Map, Value};
@@ -9,7 +9,8 @@ use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{NonFiniteFloatPolicy, Options};
 
-/// A word is a list or mapping beyond the limits.
+/// The error for a command-line argument that is a list or mapping and either nests too deeply or
+/// uses YAML aliases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a value nests deeper than {VALUE_DEPTH_MAX} lists and mappings, or has YAML aliases: \
@@ -17,22 +18,25 @@ use serde_saphyr::{NonFiniteFloatPolicy, Options};
 )]
 pub struct TooComplex;
 
-/// Reads one word of a command line.
+/// Parses one command-line argument into a value.
 ///
-/// | typed | becomes |
+/// | argument | value |
 /// |---|---|
 /// | `12` `-3` `1.5` | a number |
-/// | `true` `True` `false` `False` `null` `None` | what it says |
-/// | `[…]` `{…}` | a list or mapping, in JSON or YAML; text if it is neither |
-/// | `"…"` `'…'` | the text between the quotes |
-/// | anything else | text, to the letter |
+/// | `true` `True` `false` `False` | a boolean |
+/// | `null` `None` | null |
+/// | `[…]` `{…}` | a list or mapping, in JSON or YAML; a string if it is neither |
+/// | `"…"` `'…'` | the string between the quotes |
+/// | anything else | the unchanged string |
+///
+/// Fails if a list or mapping nests deeper than [`VALUE_DEPTH_MAX`] or uses YAML aliases.
 pub fn from_word(word: &str) -> Result<Value, TooComplex> {
     Ok(match word.as_bytes() {
         b"true" | b"True" => true.into(),
         b"false" | b"False" => false.into(),
         b"null" | b"None" => Value::Null,
         [b'[', .., b']'] | [b'{', .., b'}'] => {
-            // Masters read the words of any operator, and aliases multiply.
+            // Masters parse any operator's arguments, and aliases can expand exponentially.
             let budget = serde_saphyr::budget! { max_depth: VALUE_DEPTH_MAX, max_aliases: 0 };
             match yaml(word, serde_saphyr::options! { strict_booleans: true, budget: budget }) {
                 Ok(value) => value,
@@ -50,14 +54,19 @@ pub fn from_word(word: &str) -> Result<Value, TooComplex> {
     })
 }
 
-/// Reads a YAML document. Only `true` and `false` are truth values.
+/// Parses a YAML document. Only `true` and `false` are booleans, so `yes` and `no` stay strings.
+///
+/// Fails if `text` is not valid YAML or exceeds the parser's default limits.
 pub fn from_yaml(text: &str) -> Result<Value, Box<serde_saphyr::Error>> {
     yaml(text, serde_saphyr::options! { strict_booleans: true })
 }
 
-/// The parser tells either what a scalar is or how it was written, so the text is read twice.
+/// Parses YAML, keeping a number as a string if it would print differently than it was written.
+///
+/// The parser reports either a scalar's type or its source text, but not both, so the text is
+/// parsed twice.
 fn yaml(text: &str, mut options: Options) -> Result<Value, Box<serde_saphyr::Error>> {
-    // A short commit id such as 8e12345 is an infinite number to the parser.
+    // The parser would read a short commit id such as 8e12345 as an infinite number.
     options.non_finite_float_policy = NonFiniteFloatPolicy::AsString;
     let first: Value = serde_saphyr::from_str_with_options(text, options.clone())?;
     Ok(serde_saphyr::with_deserializer_from_str_with_options(text, options, |parser| {
@@ -65,13 +74,15 @@ fn yaml(text: &str, mut options: Options) -> Result<Value, Box<serde_saphyr::Err
     })?)
 }
 
+/// Returns `word` as a number if the number prints exactly as `word`, and otherwise as a string.
 fn number_or_text(word: &str) -> Value {
     let number =
         word.parse::<serde_json::Number>().ok().filter(|number| number.to_string() == word);
     number.map_or_else(|| word.into(), Value::Number)
 }
 
-/// Reads again what was read as this value, asking for the text of each number.
+/// A deserializer for the second pass over a YAML document. It holds the value from the first pass,
+/// and fetches the source text wherever that value has a number.
 struct Reread<'a>(&'a Value);
 
 impl<'de> DeserializeSeed<'de> for Reread<'_> {

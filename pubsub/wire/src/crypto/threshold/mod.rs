@@ -1,22 +1,24 @@
-//! One ed25519 key that several masters hold in shares: enough of them sign together, fewer can do
-//! nothing with what they have.
+//! Threshold signatures: one ed25519 key that is split into shares among several masters. A
+//! threshold of them can sign together, and fewer can do nothing with their shares.
 //!
 //! ```text
-//!   drawn whole ─▶ the share of its only holder
-//!   Sharing:  each dealer's share ─▶ a part for each new holder ─▶ added up by the holder: its new share
-//!   signing:  commit ─▶ sign ─▶ aggregate ─▶ an ordinary ed25519 signature        FROST, RFC 9591
+//!   creation:   a new key is generated in one piece, as the share of its only holder
+//!   resharing:  each dealer splits its share ─▶ one part per new holder ─▶ each adds up its parts
+//!   signing:    commit ─▶ sign ─▶ aggregate ─▶ an ordinary ed25519 signature (FROST, RFC 9591)
 //! ```
 //!
-//! Shares are points of a polynomial whose value at zero is the key (Shamir's secret sharing); a
-//! master's id is its place on it. When the holders change, each dealer hides its weighted share in
-//! a polynomial of its own, and a new holder adds up the values that it is given. So the key is
-//! never assembled, its public half stays what it was, and shares from before and after do not fit
-//! together. Each dealer publishes a [`DealerCommitment`], against which the holders check its
-//! parts.
+//! Shares are points on a polynomial whose value at zero is the key (Shamir's secret sharing). A
+//! master's id is its x coordinate.
 //!
-//! **Invariant.** A master that answers for a [`Sharing`] twice gives the same parts: its
-//! polynomial follows from its share and from everything that the sharing says. Who may ask, and
-//! for which sharing, is the caller's affair.
+//! When the set of holders changes, a threshold of the current holders act as dealers. Each dealer
+//! hides its weighted share in a polynomial of its own, and gives one value of it, called a part,
+//! to each new holder. A new holder adds up its parts to get its new share. So the key is never
+//! assembled, the public key stays the same, and old shares cannot be combined with new ones. Each
+//! dealer publishes a [`DealerCommitment`], against which the holders check its parts.
+//!
+//! A dealer that deals twice for the same [`Sharing`] produces the same parts, because its
+//! polynomial is derived from its share and from all fields of the sharing. The caller must decide
+//! which master may request a part, and for which sharing.
 
 mod feldman;
 
@@ -38,22 +40,23 @@ use std::collections::BTreeMap;
 use std::fmt;
 use zeroize::Zeroizing;
 
-/// Why masters did not sign together.
+/// The reason why an operation on a threshold key failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ThresholdError {
-    /// Bytes are no scalar or point of the curve.
+    /// The named input is not a valid scalar or point of the curve.
     #[error("{0} is not valid on this curve")]
     Malformed(&'static str),
-    /// The protocol stopped: too few signers, or one that answered wrongly.
+    /// The protocol failed, for example because there were too few signers or a signer sent an
+    /// invalid reply.
     #[error("the signers' answers do not make a signature: {0}")]
     Protocol(String),
-    /// A signer's part does not fit its share.
+    /// The partial signature of this master does not match its share.
     #[error("master {0} gave a wrong part of a signature: if that goes on, remove it")]
     WrongPart(MasterId),
 }
 
-/// One master's share of a key, or the whole key if it is the only holder. Wiped from memory when
-/// dropped.
+/// One master's secret share of a key, or the whole key if that master is the only holder. It is
+/// wiped from memory when dropped.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Share(Zeroizing<[u8; 32]>);
 
@@ -63,33 +66,35 @@ impl fmt::Debug for Share {
     }
 }
 
-/// The masters that hold a key, with the public halves of their shares.
+/// The masters that hold shares of a key, with the public key of each share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holders {
-    /// Which sharing they come from. Rises with every sharing of one key.
+    /// The number of the [`Sharing`] that produced these shares. It rises each time the key is
+    /// reshared.
     pub number: u64,
-    /// How many of them have to sign together.
+    /// The number of holders that must sign together.
     pub threshold: u16,
-    /// Each holder, and the public half of its share.
+    /// Each holder, with the public key of its share.
     pub shares: Vec<(MasterId, PublicKey)>,
 }
 
-/// Shares are to go from some masters to others, without a moment at which any master has the whole
-/// key.
+/// A plan to reshare a key from some of its current holders to a new set of holders. No master has
+/// the whole key at any point of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sharing {
-    /// Above that of every sharing before.
+    /// The sequence number, which is higher than that of every earlier sharing of this key.
     pub number: u64,
-    /// Holders whose shares make up the key: exactly as many as their threshold.
+    /// The current holders that split their shares for the new ones. There are exactly as many as
+    /// the current threshold.
     pub dealers: Vec<MasterId>,
-    /// Who is to hold shares from then on.
+    /// The masters that will hold the new shares.
     pub holders: Vec<MasterId>,
-    /// How many of those will have to sign together.
+    /// The number of new holders that will have to sign together.
     pub threshold: u16,
 }
 
 impl Sharing {
-    /// Describes a sharing after which a majority of `holders` signs.
+    /// Creates a resharing plan whose threshold is a majority of the new `holders`.
     pub fn new(number: u64, dealers: Vec<MasterId>, holders: Vec<MasterId>) -> Self {
         let threshold = cast::saturating::<u16>(holders.len() / 2 + 1);
         Self { number, dealers, holders, threshold }
@@ -100,18 +105,19 @@ impl Encoded for Sharing {
     const KIND: u8 = 22;
 }
 
-/// Who holds a key, and who is to hold it while it is being shared out anew.
+/// The current holders of a threshold key, and the state of any resharing that is in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Custody {
-    /// Whose shares make it up now.
+    /// The masters that hold valid shares now.
     pub holders: Holders,
-    /// What is under way.
+    /// The resharing that is in progress, if any.
     pub sharing: Option<Sharing>,
-    /// The commitments of the dealers of `sharing`, in their order. Empty while no sharing is under
-    /// way.
+    /// The commitments of the dealers of `sharing`, in the order of `sharing.dealers`. Empty while
+    /// no resharing is in progress.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub commitments: Vec<DealerCommitment>,
-    /// The holders that were reported for dealing wrongly, with at most one report for each.
+    /// Reports of holders that dealt invalid parts or commitments, with at most one report for each
+    /// holder.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub accusations: Vec<Accusation>,
 }
@@ -121,19 +127,21 @@ impl Encoded for Custody {
 }
 
 impl Custody {
-    /// Returns the custody of `holders`, with no sharing under way and no accusations.
+    /// Creates the record of a key that `holders` hold, with no resharing in progress and no
+    /// accusations.
     pub fn of(holders: Holders) -> Self {
         Self { holders, sharing: None, commitments: Vec::new(), accusations: Vec::new() }
     }
 
-    /// A number that no sharing of this key had.
+    /// Returns the number for the next resharing, which is higher than any used for this key so
+    /// far.
     pub fn next_number(&self) -> u64 {
         self.sharing.as_ref().map_or(0, |sharing| sharing.number).max(self.holders.number) + 1
     }
 }
 
 impl Share {
-    /// A whole key, from 32 bytes that the caller drew.
+    /// Derives a new, unshared key from 32 random bytes.
     pub fn whole(seed: &Zeroizing<[u8; 32]>) -> Self {
         Self::of(scalar_of(blake3::Hasher::new_keyed(seed).update(b"saltern whole key")))
     }
@@ -142,7 +150,9 @@ impl Share {
         Self(Zeroizing::new(scalar.to_bytes()))
     }
 
-    /// From what [`Share::to_bytes`] gave.
+    /// Restores a share from the output of [`Share::to_bytes`].
+    ///
+    /// Fails with `Malformed` if the bytes are zero or not a canonical scalar.
     pub fn from_bytes(bytes: &Zeroizing<[u8; 32]>) -> Result<Self, ThresholdError> {
         let scalar: Option<Scalar> = Scalar::from_canonical_bytes(**bytes).into();
         scalar
@@ -151,7 +161,7 @@ impl Share {
             .ok_or(ThresholdError::Malformed("a share"))
     }
 
-    /// The secret bytes, for the disk.
+    /// Returns the secret bytes, to be stored on disk.
     pub fn to_bytes(&self) -> Zeroizing<[u8; 32]> {
         self.0.clone()
     }
@@ -160,22 +170,26 @@ impl Share {
         Scalar::from_bytes_mod_order(*self.0)
     }
 
-    /// The public half. Of a whole key it is what the signatures verify under.
+    /// Returns the public key of this share. For an unshared key, this is the key that verifies its
+    /// signatures.
     pub fn public_key(&self) -> PublicKey {
         PublicKey((ED25519_BASEPOINT_POINT * self.scalar()).compress().to_bytes())
     }
 
-    /// Diffie-Hellman between two whole keys: the holder of `other` comes to the same bytes with
-    /// this key's public half.
+    /// Derives a shared secret by Diffie-Hellman. Both sides must use unshared keys. The owner of
+    /// `other` derives the same bytes from this key's public key.
+    ///
+    /// Fails with `Malformed` if `other` is not a point of the curve.
     pub fn agree(&self, other: &PublicKey) -> Result<Zeroizing<[u8; 32]>, ThresholdError> {
         let shared = (point(other)?.mul_by_cofactor() * self.scalar()).compress();
         Ok(Zeroizing::new(blake3::derive_key("saltern 2026 agreed key", shared.as_bytes())))
     }
 
-    /// What the dealer `own` gives to `holder`.
-    pub fn part_for(&self, own: MasterId, holder: MasterId, sharing: &Sharing) -> Self {
+    /// Computes the part that `dealer`, the owner of this share, gives to the new `holder` in
+    /// `sharing`. The part is the value of the dealer's polynomial at the holder's id.
+    pub fn part_for(&self, dealer: MasterId, holder: MasterId, sharing: &Sharing) -> Self {
         let at = place(holder);
-        let coefficients = self.polynomial(own, sharing);
+        let coefficients = self.polynomial(dealer, sharing);
         Self::of(
             coefficients
                 .iter()
@@ -184,29 +198,38 @@ impl Share {
         )
     }
 
-    /// Returns the coefficients of the polynomial of the dealer `own`, lowest degree first. The
-    /// first is its weighted share.
-    fn polynomial(&self, own: MasterId, sharing: &Sharing) -> Zeroizing<Vec<Scalar>> {
+    /// Returns the coefficients of the polynomial with which `dealer` splits this share, lowest
+    /// degree first.
+    ///
+    /// The first is the share times its Lagrange weight. The others are derived from the share and
+    /// from `sharing`, so that dealing twice gives the same parts.
+    fn polynomial(&self, dealer: MasterId, sharing: &Sharing) -> Zeroizing<Vec<Scalar>> {
         let mut coefficients = Zeroizing::new(Vec::with_capacity(usize::from(sharing.threshold)));
-        coefficients.push(weight(&sharing.dealers, own, Scalar::ZERO) * self.scalar());
+        coefficients.push(weight(&sharing.dealers, dealer, Scalar::ZERO) * self.scalar());
 
-        let said = encode(sharing);
+        let encoded_sharing = encode(sharing);
         for degree in 1..sharing.threshold {
             let mut hasher = blake3::Hasher::new_keyed(&self.0);
             coefficients.push(scalar_of(
-                hasher.update(b"saltern sharing").update(&degree.to_be_bytes()).update(&said),
+                hasher
+                    .update(b"saltern sharing")
+                    .update(&degree.to_be_bytes())
+                    .update(&encoded_sharing),
             ));
         }
         coefficients
     }
 
-    /// A holder's new share, from one part of every dealer.
+    /// Computes a holder's new share by adding up the parts that it received, one from every
+    /// dealer.
     pub fn add_up(parts: &[Self]) -> Self {
         Self::of(parts.iter().map(Self::scalar).sum())
     }
 
-    /// The whole key, out of as many shares of one sharing as sign together. Out of others it is
-    /// nonsense: compare its public half.
+    /// Reconstructs the whole key from a threshold of shares that come from the same sharing.
+    ///
+    /// Any other input silently gives a wrong key, so the caller must compare the result's public
+    /// key with the expected one.
     pub fn combine(shares: &[(MasterId, Self)]) -> Self {
         let ids: Vec<MasterId> = shares.iter().map(|(holder, _)| *holder).collect();
         Self::of(
@@ -217,8 +240,8 @@ impl Share {
         )
     }
 
-    /// Signs with a whole key, as RFC 8032 (section 5.1.6) does once it has its scalar. The same
-    /// message gives the same bytes.
+    /// Signs `message` with an unshared key, following RFC 8032 (section 5.1.6) from the point
+    /// where the secret scalar is known. The signature is deterministic.
     pub fn sign_alone(&self, message: &[u8]) -> Signature {
         let nonce =
             scalar_of(blake3::Hasher::new_keyed(&self.0).update(b"saltern nonce").update(message));
@@ -226,6 +249,7 @@ impl Share {
         let challenge = frost::Ed25519Sha512::H2(
             &[commitment.as_slice(), &self.public_key().0, message].concat(),
         );
+
         let mut signature = [0; 64];
         signature[..32].copy_from_slice(&commitment);
         signature[32..].copy_from_slice((nonce + challenge * self.scalar()).as_bytes());
@@ -233,71 +257,81 @@ impl Share {
     }
 }
 
-/// A number below the order of the curve, from 64 bytes of a hash.
+/// Derives a scalar by reducing 64 bytes of the hasher's output modulo the group order.
 fn scalar_of(hasher: &blake3::Hasher) -> Scalar {
     let mut wide = Zeroizing::new([0; 64]);
     hasher.finalize_xof().fill(wide.as_mut_slice());
     Scalar::from_bytes_mod_order_wide(&wide)
 }
 
-/// A master's place on the polynomial. Ids begin at 1, so no share is the value at zero, which is
-/// the key.
+/// Returns the x coordinate of a master's share on the polynomial, which is its id. Ids begin at 1,
+/// so no share is the value at zero, which is the key.
 fn place(master: MasterId) -> Scalar {
     Scalar::from(master.0)
 }
 
-/// The weight of the point of `of` in the value at `at`, among `points` (Lagrange).
-fn weight(points: &[MasterId], of: MasterId, at: Scalar) -> Scalar {
-    let others = || points.iter().filter(|other| **other != of).map(|other| place(*other));
-    let above: Scalar = others().map(|other| at - other).product();
-    let below: Scalar = others().map(|other| place(of) - other).product();
-    above * below.invert()
+/// Returns the Lagrange coefficient of the share of `master`, for interpolating the polynomial's
+/// value at `at` from the shares of `points`.
+fn weight(points: &[MasterId], master: MasterId, at: Scalar) -> Scalar {
+    let others = || points.iter().filter(|other| **other != master).map(|other| place(*other));
+    let numerator: Scalar = others().map(|other| at - other).product();
+    let denominator: Scalar = others().map(|other| place(master) - other).product();
+    numerator * denominator.invert()
 }
 
 impl Holders {
-    /// Of a key with one holder, who has all of it.
+    /// Describes a key that is not shared, because `holder` has all of it.
     pub fn alone(number: u64, holder: MasterId, key: PublicKey) -> Self {
         Self { number, threshold: 1, shares: vec![(holder, key)] }
     }
 
-    /// Whether `master` holds a share.
+    /// Returns whether `master` holds a share.
     pub fn contains(&self, master: MasterId) -> bool {
         self.share_of(master).is_some()
     }
 
-    /// The public half of the share of `master`.
+    /// Returns the public key of the share of `master`, or `None` if it holds no share.
     pub fn share_of(&self, master: MasterId) -> Option<PublicKey> {
         self.shares.iter().find(|(holder, _)| *holder == master).map(|(_, public)| *public)
     }
 
-    /// Whether these are shares of the key whose public half is `key`: any `threshold` of them make
-    /// it up.
+    /// Checks that these are shares of the key with the public key `key`, so that any `threshold`
+    /// of them can sign.
+    ///
+    /// Fails with `Malformed` if a public key is not a point of the curve, and with `Protocol` if
+    /// there are too few shares or they do not belong to `key`.
     pub fn fit(&self, key: &PublicKey) -> Result<(), ThresholdError> {
         let threshold = usize::from(self.threshold);
-        let misfit = || ThresholdError::Protocol("they are not shares of one key".into());
+        let mismatch = || ThresholdError::Protocol("they are not shares of one key".into());
         if threshold == 0 || self.shares.len() < threshold {
-            return Err(misfit());
+            return Err(mismatch());
         }
 
         let points = self.shares.iter().map(|(holder, public)| Ok((*holder, point(public)?)));
         let points = points.collect::<Result<Vec<_>, _>>()?;
+
+        // The first `threshold` shares define the polynomial.
         let (first, others) = points.split_at(threshold);
         let ids: Vec<MasterId> = first.iter().map(|(holder, _)| *holder).collect();
         let value_at = |at: Scalar| {
             let weighted = first.iter().map(|(holder, point)| point * weight(&ids, *holder, at));
             weighted.fold(EdwardsPoint::identity(), |sum, point| sum + point)
         };
-        let fits = value_at(Scalar::ZERO) == point(key)?
+
+        // The polynomial must pass through the key at zero, and through all other shares.
+        let is_consistent = value_at(Scalar::ZERO) == point(key)?
             && others.iter().all(|(holder, point)| value_at(place(*holder)) == *point);
-        if fits { Ok(()) } else { Err(misfit()) }
+        if is_consistent { Ok(()) } else { Err(mismatch()) }
     }
 }
 
+/// Decodes a public key as a point of the curve.
 fn point(key: &PublicKey) -> Result<EdwardsPoint, ThresholdError> {
     CompressedEdwardsY(key.0).decompress().ok_or(ThresholdError::Malformed("a public key"))
 }
 
-/// What a signer says first; good for one signature.
+/// A signer's public commitment to its nonces, sent in the first round of FROST. It may be used for
+/// only one signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Commitment {
     hiding: [u8; 32],
@@ -305,7 +339,8 @@ pub struct Commitment {
 }
 
 impl Commitment {
-    /// Whether signers can work with it. One that is malformed would make every other signer fail.
+    /// Returns whether both values are valid nonce commitments. A malformed commitment would make
+    /// every other signer fail.
     pub fn is_well_formed(&self) -> bool {
         [self.hiding, self.binding]
             .iter()
@@ -313,41 +348,47 @@ impl Commitment {
     }
 }
 
-/// The secret behind a [`Commitment`]. Signing takes it, because a second signature with it would
-/// give the share away.
+/// The secret nonces behind a [`Commitment`]. Signing consumes them, because a second signature
+/// with the same nonces would reveal the share.
 pub struct Nonces(frost::round1::SigningNonces);
 
-/// A signer's part of a signature.
+/// One signer's contribution to a threshold signature, sent in the second round of FROST.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartialSignature([u8; 32]);
 
-/// What all signers of one signature know.
+/// The public inputs that all signers of one threshold signature have in common.
 #[derive(Debug, Clone, Copy)]
 pub struct Ceremony<'a> {
-    /// Whose key signs.
+    /// The public key under which the signature will verify.
     pub key: &'a PublicKey,
-    /// Who holds it.
+    /// The masters that hold shares of the key.
     pub holders: &'a Holders,
-    /// Who signs, and what each has committed to.
+    /// The masters that take part in this signature, each with its nonce commitment.
     pub commitments: &'a BTreeMap<MasterId, Commitment>,
-    /// What is signed.
+    /// The bytes to sign.
     pub message: &'a [u8],
 }
 
-/// Begins a signature: the commitment goes to the master that collects them.
+/// Runs the first round of FROST for one signer. Returns the secret nonces, which the signer keeps,
+/// and the commitment to send to the coordinating master.
+///
+/// Fails if the FROST library cannot decode the share or encode the commitment.
 pub fn commit(
     share: &Share,
     entropy: &dyn Entropy,
 ) -> Result<(Nonces, Commitment), ThresholdError> {
     let signing = frost::keys::SigningShare::deserialize(share.0.as_slice()).map_err(protocol)?;
     let (nonces, commitments) = frost::round1::commit(&signing, &mut Drawn(entropy));
-    let bytes = |nonce: &frost::round1::NonceCommitment| {
-        let bytes: [u8; 32] =
+
+    let to_array = |nonce: &frost::round1::NonceCommitment| {
+        let to_array: [u8; 32] =
             nonce.serialize().map_err(protocol)?.try_into().map_err(|_| malformed_commitment())?;
-        Ok::<_, ThresholdError>(bytes)
+        Ok::<_, ThresholdError>(to_array)
     };
-    let commitment =
-        Commitment { hiding: bytes(commitments.hiding())?, binding: bytes(commitments.binding())? };
+    let commitment = Commitment {
+        hiding: to_array(commitments.hiding())?,
+        binding: to_array(commitments.binding())?,
+    };
     Ok((Nonces(nonces), commitment))
 }
 
@@ -356,14 +397,16 @@ fn malformed_commitment() -> ThresholdError {
 }
 
 impl Ceremony<'_> {
+    /// Converts the commitments and the message to the FROST library's format.
     fn package(&self) -> Result<frost::SigningPackage, ThresholdError> {
-        let read = |bytes: &[u8; 32]| {
+        let decode = |bytes: &[u8; 32]| {
             frost::round1::NonceCommitment::deserialize(bytes).map_err(|_| malformed_commitment())
         };
         let mut commitments = BTreeMap::new();
         for (master, Commitment { hiding, binding }) in self.commitments {
-            let both = frost::round1::SigningCommitments::new(read(hiding)?, read(binding)?);
-            commitments.insert(identifier(*master)?, both);
+            let commitment =
+                frost::round1::SigningCommitments::new(decode(hiding)?, decode(binding)?);
+            commitments.insert(identifier(*master)?, commitment);
         }
         Ok(frost::SigningPackage::new(commitments, self.message))
     }
@@ -372,11 +415,15 @@ impl Ceremony<'_> {
         frost::VerifyingKey::deserialize(&self.key.0).map_err(protocol)
     }
 
-    /// The part of the holder `own`, which committed to `nonces`.
+    /// Computes the partial signature of `signer`, from its share and the `nonces` that it
+    /// committed to in the first round.
+    ///
+    /// Fails if the key or a commitment is malformed, if there are too few commitments, or if they
+    /// do not include the one for `nonces`.
     pub fn sign(
         &self,
         share: &Share,
-        own: MasterId,
+        signer: MasterId,
         nonces: Nonces,
     ) -> Result<PartialSignature, ThresholdError> {
         let signing =
@@ -384,7 +431,7 @@ impl Ceremony<'_> {
         let verifying = frost::keys::VerifyingShare::from(signing);
         let threshold = self.holders.threshold;
         let key = frost::keys::KeyPackage::new(
-            identifier(own)?,
+            identifier(signer)?,
             signing,
             verifying,
             self.verifying_key()?,
@@ -398,28 +445,35 @@ impl Ceremony<'_> {
             .map_err(|_| ThresholdError::Malformed("a part of a signature"))
     }
 
-    /// The signature, from the parts of all who committed. It verifies under the key as any other.
+    /// Combines the partial signatures of all signers into an ordinary ed25519 signature.
+    ///
+    /// Fails with `WrongPart`, which names the master, if a partial signature is invalid. Fails
+    /// with `Protocol` or `Malformed` for other invalid input, such as a missing signer.
     pub fn aggregate(
         &self,
         parts: &BTreeMap<MasterId, PartialSignature>,
     ) -> Result<Signature, ThresholdError> {
-        let mut read = BTreeMap::new();
+        // Convert the partial signatures and the holders' public keys to the library's types.
+        let mut signature_shares = BTreeMap::new();
         for (master, part) in parts {
             let part = frost::round2::SignatureShare::deserialize(&part.0);
-            read.insert(
+            signature_shares.insert(
                 identifier(*master)?,
                 part.map_err(|_| ThresholdError::WrongPart(*master))?,
             );
         }
 
-        let mut verifying = BTreeMap::new();
+        let mut verifying_shares = BTreeMap::new();
         for (master, public) in &self.holders.shares {
             let share = frost::keys::VerifyingShare::deserialize(&public.0).map_err(protocol)?;
-            verifying.insert(identifier(*master)?, share);
+            verifying_shares.insert(identifier(*master)?, share);
         }
 
         let threshold = Some(self.holders.threshold);
-        let keys = frost::keys::PublicKeyPackage::new(verifying, self.verifying_key()?, threshold);
+        let keys =
+            frost::keys::PublicKeyPackage::new(verifying_shares, self.verifying_key()?, threshold);
+
+        // If aggregation fails, name the master that is at fault where the library can tell.
         let blame = |error: frost::Error| {
             let culprits = error.culprits();
             let culprit = parts
@@ -428,14 +482,16 @@ impl Ceremony<'_> {
             culprit.map_or_else(|| protocol(error), |master| ThresholdError::WrongPart(*master))
         };
 
-        signature(&frost::aggregate(&self.package()?, &read, &keys).map_err(blame)?)
+        signature(&frost::aggregate(&self.package()?, &signature_shares, &keys).map_err(blame)?)
     }
 }
 
+/// Returns the FROST participant identifier of `master`.
 fn identifier(master: MasterId) -> Result<frost::Identifier, ThresholdError> {
     frost::Identifier::deserialize(&place(master).to_bytes()).map_err(protocol)
 }
 
+/// Converts a signature of the FROST library to this crate's type.
 fn signature(signature: &frost::Signature) -> Result<Signature, ThresholdError> {
     let bytes = signature.serialize().map_err(protocol)?;
     bytes.try_into().map(Signature).map_err(|_| ThresholdError::Malformed("a signature"))
@@ -445,7 +501,8 @@ fn protocol(error: frost::Error) -> ThresholdError {
     ThresholdError::Protocol(error.to_string())
 }
 
-/// The caller's entropy, as the protocol's library takes it.
+/// An adapter that presents an [`Entropy`] as the random number generator that the FROST library
+/// needs.
 struct Drawn<'a>(&'a dyn Entropy);
 
 impl rand_core::RngCore for Drawn<'_> {

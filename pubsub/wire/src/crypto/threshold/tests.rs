@@ -1,9 +1,9 @@
-//! Resharing, and which sets of shares can sign.
+//! Tests of resharing a threshold key, and of which sets of shares can sign.
 
 use super::*;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Numbers that never repeat.
+/// A deterministic source of entropy that hashes a counter, so that it never repeats.
 struct Counter(AtomicU64);
 
 impl Entropy for Counter {
@@ -23,7 +23,7 @@ fn ids(ids: &[u64]) -> Vec<MasterId> {
     ids.iter().copied().map(MasterId).collect()
 }
 
-/// A key and the shares that its holders have.
+/// A threshold key under test, with the secret shares of all its holders.
 struct Held {
     key: PublicKey,
     holders: Holders,
@@ -31,6 +31,7 @@ struct Held {
 }
 
 impl Held {
+    /// Creates a key that master 1 holds alone.
     fn whole() -> Self {
         let share = Share::whole(&Zeroizing::new([5; 32]));
         let only = MasterId(1);
@@ -38,7 +39,8 @@ impl Held {
         Self { key, holders: Holders::alone(1, only, key), shares: [(only, share)].into() }
     }
 
-    /// The shares go from `dealers` to `holders`.
+    /// Reshares the key from the masters `dealers` to the masters `holders`, with a majority as the
+    /// new threshold.
     fn pass_on(&self, dealers: &[u64], holders: &[u64]) -> Self {
         let threshold = u16::try_from(holders.len() / 2 + 1).expect("few");
         let number = self.holders.number + 1;
@@ -56,8 +58,10 @@ impl Held {
         Self { key: self.key, holders: Holders { number, threshold, shares: public }, shares }
     }
 
-    /// `signers` sign, each with the share that it is given here.
+    /// Runs both rounds of FROST and returns the signature. Each signer is a master's id with the
+    /// share to use, which need not be that master's real share.
     fn sign(&self, signers: &[(u64, &Share)], message: &[u8]) -> Result<Signature, ThresholdError> {
+        // Round one: every signer commits to its nonces.
         let entropy = counter();
         let mut nonces = BTreeMap::new();
         let mut commitments = BTreeMap::new();
@@ -67,6 +71,7 @@ impl Held {
             commitments.insert(MasterId(*signer), public);
         }
 
+        // Round two: every signer makes its partial signature.
         let ceremony =
             Ceremony { key: &self.key, holders: &self.holders, commitments: &commitments, message };
         let mut parts = BTreeMap::new();
@@ -81,10 +86,11 @@ impl Held {
         ceremony.aggregate(&parts)
     }
 
+    /// Returns whether the masters `signers` can make a valid signature with their shares.
     fn signs(&self, signers: &[u64]) -> bool {
         let signers: Vec<_> =
             signers.iter().map(|signer| (*signer, &self.shares[&MasterId(*signer)])).collect();
-        // `verify` frames its message: one byte for the length of an empty context.
+        // `verify` prefixes the message with its context. An empty context is one zero byte.
         self.sign(&signers, b"\0hello")
             .is_ok_and(|signature| self.key.verify("", b"hello", &signature).is_ok())
     }
@@ -93,10 +99,11 @@ impl Held {
 #[test]
 fn a_majority_signs_as_the_whole_key_did_and_fewer_do_not() {
     let alone = Held::whole();
-    let whole = alone.shares[&MasterId(1)].sign_alone(b"\0hello");
-    assert_eq!(alone.key.verify("", b"hello", &whole), Ok(()));
+    let signature = alone.shares[&MasterId(1)].sign_alone(b"\0hello");
+    assert_eq!(alone.key.verify("", b"hello", &signature), Ok(()));
     assert!(alone.signs(&[1]), "alone, the protocol gives the same");
 
+    // Reshare the key to three masters, and from those to five.
     let three = alone.pass_on(&[1], &[1, 2, 3]);
     let five = three.pass_on(&[3, 2], &[2, 3, 4, 5, 1_000_007]);
     for held in [&three, &five] {
@@ -125,8 +132,9 @@ fn a_share_from_before_is_worth_nothing_with_one_from_after() {
     let stolen_later = &after.shares[&MasterId(1)];
     for held in [&before, &after] {
         let forged = held.sign(&[(3, stolen), (1, stolen_later)], b"\0hello");
-        let good = forged.is_ok_and(|signature| held.key.verify("", b"hello", &signature).is_ok());
-        assert!(!good, "two disks of different days signed");
+        let is_valid =
+            forged.is_ok_and(|signature| held.key.verify("", b"hello", &signature).is_ok());
+        assert!(!is_valid, "two disks of different days signed");
     }
 }
 
