@@ -1,5 +1,5 @@
-//! The minion's end of a session: opens it over a link and refuses every master that does not prove
-//! itself.
+//! The minion's end of a session. It runs the handshake over a link, and rejects any master that
+//! does not prove its identity.
 
 use crate::channel::{MessageReceiver, MessageSender, SessionError};
 use saltern_wire::MinionId;
@@ -12,37 +12,42 @@ use saltern_wire::master::Certificate;
 use saltern_wire::session::{ToMaster, ToMinion};
 use std::time::Duration;
 
-/// Sends to the master.
+/// The half of a minion's session that sends messages to the master.
 pub type SessionSender = MessageSender<ToMaster>;
 
-/// Receives from the master.
+/// The half of a minion's session that receives messages from the master.
 pub type SessionReceiver = MessageReceiver<ToMinion>;
 
-/// Who a minion is, and whom it trusts.
+/// A minion's identity, and the conditions under which it trusts a master.
 #[derive(Debug, Clone)]
 pub struct MinionCredentials {
-    /// Its key.
+    /// The minion's private key.
     pub identity: Identity,
-    /// Its id.
+    /// The minion's id.
     pub minion: MinionId,
-    /// What it demands of a master.
+    /// The CA, cluster and generation that a master must have.
     pub expectation: Expectation,
 }
 
-/// An open session with a proven master. Dropping both halves closes it.
+/// A minion's open session with an authenticated master. Dropping both `sender` and `receiver`
+/// closes it.
 pub struct Session {
-    /// The master's certificate, checked.
+    /// The master's certificate, verified against `ca`.
     pub certificate: Verified<Certificate>,
-    /// The cluster CA; its fingerprint is the pinned one.
+    /// The public key of the cluster CA. Its fingerprint matches the one that the minion has
+    /// pinned.
     pub ca: PublicKey,
-    /// Sends to the master.
+    /// The half that sends messages to the master.
     pub sender: SessionSender,
-    /// Receives from the master.
+    /// The half that receives messages from the master.
     pub receiver: SessionReceiver,
 }
 
 impl Session {
-    /// Opens a session over `link` within `timeout`.
+    /// Opens a session by running the handshake with the master over `link`.
+    ///
+    /// Fails if the link breaks, `timeout` passes, or the master does not prove its identity. Fails
+    /// with [`SessionError::Slot`] if the master is busy and tells the minion when to come back.
     pub async fn open(
         link: Link,
         credentials: &MinionCredentials,
@@ -52,8 +57,11 @@ impl Session {
         Self::open_at_slot(link, credentials, None, entropy, timeout).await
     }
 
-    /// As [`Session::open`], with the ticket that this master gave before, if it did. Ends with
-    /// [`SessionError::Slot`] when the master has a queue.
+    /// Opens a session like [`Session::open`], presenting the `ticket` that this master issued when
+    /// it was busy, if there is one.
+    ///
+    /// Fails if the link breaks, `timeout` passes, or the master does not prove its identity. Fails
+    /// with [`SessionError::Slot`] if the master is busy and tells the minion when to come back.
     pub async fn open_at_slot(
         link: Link,
         credentials: &MinionCredentials,
@@ -74,26 +82,29 @@ impl Session {
     }
 }
 
-/// The three messages, from the minion's side.
+/// Runs the minion's side of the three-message handshake.
 async fn handshake(
     mut link: Link,
     mut initiator: Initiator,
     ticket: Option<Ticket>,
 ) -> Result<Session, SessionError> {
     let peer = link.peer;
-    let refuse = |source| SessionError::Handshake { peer: peer.clone(), source };
+    let handshake_error = |source| SessionError::Handshake { peer: peer.clone(), source };
+
     let hello = match ticket {
         None => initiator.hello(),
         Some(ticket) => initiator.hello_at_slot(ticket),
     };
-    let hello = hello.map_err(refuse)?;
+    let hello = hello.map_err(handshake_error)?;
     link.sender.send(hello.into()).await?;
-    let answer = link.receiver.recv().await?;
-    if let Some(slot) = Slot::from_bytes(&answer) {
+
+    // A busy master replies with a time slot instead of its part of the handshake.
+    let reply = link.receiver.recv().await?;
+    if let Some(slot) = Slot::from_bytes(&reply) {
         return Err(SessionError::Slot { peer, slot });
     }
 
-    let (proof, established) = initiator.handle_answer(&answer).map_err(refuse)?;
+    let (proof, established) = initiator.handle_answer(&reply).map_err(handshake_error)?;
     link.sender.send(proof.into()).await?;
 
     Ok(Session {

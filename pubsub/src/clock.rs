@@ -1,4 +1,4 @@
-//! The machine's clock and random source: the only file that may name them.
+//! The machine's clock and random source. No other file may access them directly.
 //!
 //! The monotonic clock is tokio's, so that a runtime with a paused clock pauses this one too.
 
@@ -7,14 +7,15 @@ use saltern_wire::io::{Clock, Entropy};
 use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
-/// The machine's clocks; monotonic time counts from when it was made.
+/// The machine's wall clock and monotonic clock. Monotonic time counts from the creation of this
+/// value.
 #[derive(Debug, Clone)]
 pub struct SystemClock {
     started: Instant,
 }
 
 impl SystemClock {
-    /// Starts counting now.
+    /// Creates a clock whose monotonic time starts at zero now.
     #[allow(
         clippy::disallowed_methods,
         reason = "this is the one place that reads the machine's clock"
@@ -55,8 +56,8 @@ impl Clock for SystemClock {
 pub struct SystemEntropy;
 
 impl Entropy for SystemEntropy {
-    /// Ends the process if the kernel gives no random bytes: going on with predictable keys would
-    /// be worse.
+    /// Fills `out` with random bytes from the kernel. Panics if the kernel provides none, because
+    /// continuing with predictable keys would be worse.
     fn fill(&self, out: &mut [u8]) {
         #[expect(
             clippy::expect_used,

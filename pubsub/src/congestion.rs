@@ -1,13 +1,13 @@
 //! The TCP congestion control algorithm that a process selects for its connections: the setting
 //! `tcp_congestion`.
 //!
-//! Most distributions default to CUBIC, which takes every lost packet for congestion. On a link
+//! Most distributions default to CUBIC, which treats every lost packet as congestion. On a link
 //! with a long round trip and random loss, BBR is 15 to 50 times as fast (ADR 56). Only the
-//! sender's algorithm matters, so both ends select their own.
+//! sender's algorithm matters, so each end selects its own.
 //!
-//! **Invariants.** The algorithm is selected on each established connection, never on a listener: a
-//! route's `congctl` overrides what a socket inherits or has selected before it connects. A refusal
-//! never fails a connection.
+//! The algorithm is selected on each established connection, never on a listener. The reason is
+//! that a route's `congctl` overrides the algorithm that a socket inherits or selects before it
+//! connects. If the kernel refuses the algorithm, the connection still works.
 
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -17,29 +17,33 @@ use std::os::fd::AsFd;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The value of the setting that leaves the choice to the kernel.
+/// The value of `tcp_congestion` that leaves the choice of algorithm to the kernel.
 const SYSTEM: &str = "system";
 
-/// Longest name of an algorithm, in bytes: the kernel's `TCP_CA_NAME_MAX`, less the terminating
-/// zero.
+/// The maximum length of a congestion control algorithm's name, in bytes. It is the kernel's
+/// `TCP_CA_NAME_MAX` without the terminating zero.
 const NAME_BYTES_MAX: usize = 15;
 
-/// The algorithm to select, BBR by default. Clones share the record of the kernel's last refusal.
+/// The TCP congestion control algorithm to select on connections, BBR by default. Clones share the
+/// record of whether the kernel refused the last selection.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Congestion {
-    /// `None` leaves the choice to the kernel.
+    /// The algorithm's name, or `None` to leave the choice to the kernel.
     algorithm: Option<String>,
     outcome: Arc<Mutex<Outcome>>,
 }
 
+/// The result of the most recent attempt to select the algorithm.
 #[derive(Debug, Default)]
 struct Outcome {
+    /// The reason why the kernel refused the algorithm, or `None` if it did not.
     refusal: Option<String>,
+    /// Whether a refusal has been logged already.
     logged: bool,
 }
 
-/// A value of `tcp_congestion` that cannot name an algorithm.
+/// The error for a value of `tcp_congestion` that is not a valid algorithm name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not a congestion control algorithm: write a name such as bbr or cubic, \
@@ -48,10 +52,11 @@ struct Outcome {
 pub struct InvalidAlgorithm(String);
 
 impl Congestion {
-    /// Selects the algorithm on `socket`, which should be an established TCP connection.
+    /// Sets the congestion control algorithm of `socket`, which should be an established TCP
+    /// connection.
     ///
-    /// If the kernel refuses, the socket keeps its algorithm. The first refusal is logged; see also
-    /// [`Self::refusal`].
+    /// If the kernel refuses, the socket keeps its current algorithm. The first refusal is logged,
+    /// and [`Self::refusal`] returns the latest.
     pub fn select(&self, socket: &impl AsFd) {
         let Some(algorithm) = &self.algorithm else { return };
         let selected = SockRef::from(socket).set_tcp_congestion(algorithm.as_bytes());
@@ -72,19 +77,21 @@ impl Congestion {
     /// Tries the algorithm on a spare socket, so that a refusal is known before the first
     /// connection.
     pub fn probe(&self) {
-        // If no socket can be opened now, the first connection finds out.
+        // If no socket can be opened now, the first connection will reveal a refusal.
         if let Ok(socket) = Socket::new(Domain::IPV4, Type::STREAM, None) {
             self.select(&socket);
         }
     }
 
-    /// Returns why the kernel refused the most recent selection, and what to do about it. `None` if
-    /// it succeeded.
+    /// Returns a message that explains why the kernel refused the algorithm on the last attempt,
+    /// and how to fix that. Returns `None` if the kernel did not refuse.
     pub fn refusal(&self) -> Option<String> {
         self.outcome.lock().refusal.clone()
     }
 }
 
+/// Explains why the kernel refused `algorithm`, with a remedy for the common reasons.
+#[expect(clippy::wildcard_enum_match_arm, reason = "only two kinds of I/O error have a remedy")]
 fn describe_refusal(algorithm: &str, error: &io::Error) -> String {
     let cause = match error.kind() {
         ErrorKind::NotFound => format!("its module is not loaded; run `modprobe tcp_{algorithm}`"),
@@ -137,7 +144,8 @@ impl TryFrom<String> for Congestion {
 mod tests {
     use super::*;
 
-    /// Returns the algorithm of a new socket after `setting` was applied to it, and the refusal.
+    /// Applies `setting` to a new socket. Returns the socket's resulting algorithm and the kernel's
+    /// refusal, if any.
     fn apply(setting: &str) -> (String, Option<String>) {
         let congestion: Congestion = setting.parse().expect("a valid name");
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");

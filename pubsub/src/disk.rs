@@ -1,11 +1,11 @@
-//! Small files, kept durably.
+//! Durable storage of small files.
 //!
-//! **Invariants.** After `replace`, `append` or `remove` returned, the change survives a power cut:
-//! file and directory were synced. A reader never sees half a file. Files are made with mode 0600
-//! and directories with 0700. Errors name the path.
+//! Once `replace`, `append` or `remove` has returned, the change survives a power cut, because the
+//! file and its directory were synced. A reader never sees a half-replaced file. Files are created
+//! with mode 0600 and directories with 0700. Errors include the path.
 //!
-//! One writer per file: two that replace the same file at the same time would share its temporary
-//! name.
+//! Each file must have only one writer. Two writers that replace the same file at the same time
+//! would use the same temporary file.
 
 use saltern_wire::io::Disk;
 use saltern_wire::testing::planted::{self, Planted};
@@ -14,30 +14,30 @@ use std::io::{Error, ErrorKind, Read, Result, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// The machine's disk.
+/// The [`Disk`] implementation that uses the machine's real file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemDisk;
 
-/// Ends the name of a file that is being written. A crash may leave one; it is overwritten by the
-/// next write and never listed.
+/// The suffix of a temporary file that is still being written. A crash may leave such a file
+/// behind. It is never listed, and the next write replaces it.
 const TEMPORARY_SUFFIX: &str = ".tmp~";
 
-/// Puts the path in front of what the system said.
+/// Returns a function that prefixes an I/O error's message with `path`.
 fn at(path: &Path) -> impl FnOnce(Error) -> Error {
     move |error| Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// The directory that holds `path`.
+/// Returns the directory that contains `path`, which is `.` for a bare file name.
 fn dir_of(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Makes the entries of a directory durable.
+/// Syncs `dir`, so that changes to its entries survive a power cut.
 fn sync_dir(dir: &Path) -> Result<()> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(at(dir))
 }
 
-/// Where `path` is written before it is renamed.
+/// Returns the path of the temporary file that is written and then renamed to `path`.
 fn temporary(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(TEMPORARY_SUFFIX);
@@ -51,6 +51,8 @@ impl Disk for SystemDisk {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(at(path)(error)),
         };
+
+        // Read one byte more than the limit, to detect a file that is too long.
         let mut bytes = Vec::new();
         file.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes).map_err(at(path))?;
         if bytes.len() as u64 > bytes_max {
@@ -73,9 +75,9 @@ impl Disk for SystemDisk {
     ) -> Result<()> {
         let temporary = temporary(path);
 
-        // Remove what an interrupted write left. The file is created anew and no link is followed:
-        // the directory's owner may have fewer privileges than this process, and must not be able
-        // to make it overwrite another file.
+        // Remove any file that an interrupted write left, and then create a new one without
+        // following links. The directory's owner may have fewer privileges than this process, and
+        // must not be able to make it overwrite another file.
         match std::fs::remove_file(&temporary) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(at(&temporary)(error)),
             Ok(()) | Err(_) => {}
@@ -90,8 +92,12 @@ impl Disk for SystemDisk {
             .map_err(at(&temporary))?;
         let written = file.write_all(bytes).and_then(|()| file.sync_all());
 
-        // Half a file would hold the last room of a full disk.
-        written.inspect_err(|_| drop(std::fs::remove_file(&temporary))).map_err(at(&temporary))?;
+        // If the write failed, remove the partial file, which could occupy the last free space.
+        if let Err(error) = written {
+            drop(std::fs::remove_file(&temporary));
+            return Err(at(&temporary)(error));
+        }
+
         before_rename()?;
         std::fs::rename(&temporary, path).map_err(at(path))?;
         if planted::is(Planted::RenameWithoutDirsync) { Ok(()) } else { sync_dir(dir_of(path)) }
@@ -114,6 +120,7 @@ impl Disk for SystemDisk {
             file.sync_data().map_err(at(path))?;
         }
 
+        // A new file is only durable once its directory entry is synced too.
         if created { sync_dir(dir_of(path)) } else { Ok(()) }
     }
 
@@ -193,6 +200,7 @@ mod tests {
         assert_eq!(disk.read(&file, 9).expect("read").as_deref(), Some(b"two three".as_slice()));
         assert_eq!(disk.read(&file, 8).expect_err("too long").kind(), ErrorKind::FileTooLarge);
 
+        // A temporary file that a crash left behind is not listed.
         std::fs::write(temporary(&file), b"torn").expect("a crash left this");
         assert_eq!(disk.list(&dir).expect("list"), ["log", "x"]);
         disk.remove(&file).expect("remove");

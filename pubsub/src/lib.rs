@@ -1,5 +1,5 @@
-//! The transport: sessions between minions and masters (port 4506) and each master's fan-out (port
-//! 4505).
+//! The transport between minions and masters. It carries each minion's encrypted two-way session
+//! (port 4506) and each master's fan-out, which broadcasts to all its minions (port 4505).
 //!
 //! ```text
 //!   minion                                          master
@@ -9,15 +9,16 @@
 //!                 zmq (ZeroMQ behind the ZMTP proxy)   ·   memory (tests, simulation)
 //! ```
 //!
-//! [`clock`], [`disk`], [`signals`] and [`terminal`] are the other edges of a process. Only
-//! [`clock`] reads the machine's clock and random source; only `zmq` knows that ZeroMQ exists.
+//! [`clock`], [`disk`], [`signals`] and [`terminal`] are a process's other interfaces to the
+//! operating system. Only [`clock`] reads the machine's clock and random source, and only `zmq`
+//! uses ZeroMQ.
 //!
-//! **Invariants.** A session's identity is what its handshake proved. Whatever comes from a socket
-//! is bounded before it is stored, and decrypted before it is decoded. A link or a subscription
-//! that failed once is over: nothing here reconnects, because where to go next is the minion's
-//! decision.
+//! The identity of a session's peer is the one that it proved in the handshake. Data from a socket
+//! is checked against a size limit before it is stored, and decrypted before it is decoded. A link
+//! or subscription is finished after its first failure. This crate never reconnects or retries,
+//! because the minion decides which master to try next.
 //!
-//! **It refuses** to know what a job is, to keep anything on disk, and to retry.
+//! The transport does not interpret jobs and stores nothing on disk.
 
 pub mod call;
 pub mod channel;

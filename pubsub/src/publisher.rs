@@ -1,9 +1,9 @@
-//! A master's fan-out: seals every broadcast once and hands it to the transport for all
-//! subscribers.
+//! The master's end of the fan-out. It encrypts each broadcast once and passes it to the transport,
+//! which sends it to all subscribed minions.
 //!
-//! **Invariants.** The key is random, lives in memory only, and is new on every boot. A frame is
-//! sealed under the newest key at once; a minion that still holds the old one gets the new one in
-//! its session.
+//! The fan-out key is random, exists only in memory, and is new after every restart. After a key
+//! change, frames use the new key immediately. A minion that still has the old key receives the new
+//! one through its session.
 
 use saltern_wire::MasterId;
 use saltern_wire::crypto::Identity;
@@ -12,7 +12,8 @@ use saltern_wire::fanout::{Broadcast, FanoutKey};
 use saltern_wire::io::{Address, Capability, Entropy, Fanout, draw};
 use std::sync::Arc;
 
-/// The fan-out of one master. Owned by one task, because frames are numbered.
+/// The sender of one master's encrypted broadcasts to its minions. One task owns it, because its
+/// frames are numbered in sequence.
 pub struct Publisher {
     fanout: Arc<dyn Fanout>,
     sealer: FrameSealer,
@@ -21,8 +22,8 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// Publishes on `fanout` as `master`, whose key is `identity`, under a first key drawn from
-    /// `entropy`.
+    /// Creates a publisher that sends on `fanout` as `master` and signs with `identity`. Fan-out
+    /// keys are generated from `entropy`.
     pub fn new(
         fanout: Arc<dyn Fanout>,
         master: MasterId,
@@ -35,26 +36,29 @@ impl Publisher {
         Self { fanout, sealer, identity, entropy }
     }
 
-    /// The current key, for the grant of a new session.
+    /// Returns the current fan-out key, to give to a minion that has opened a new session.
     pub fn key(&self) -> FanoutKey {
         self.sealer.key().clone()
     }
 
-    /// Frames sealed under the current key.
+    /// Returns the number of frames encrypted under the current key.
     pub fn sealed(&self) -> u64 {
         self.sealer.sealed()
     }
 
-    /// Sends `broadcast` to every subscriber. Returns at once. [`SealError::Exhausted`] asks for
-    /// [`Publisher::rekey`].
+    /// Encrypts `broadcast` and sends it to every subscriber, without waiting for delivery.
+    ///
+    /// Fails if the frame would be too large. Fails with [`SealError::Exhausted`] if the key has
+    /// reached its frame limit, in which case the caller must call [`Publisher::rekey`].
     pub fn publish(&mut self, broadcast: &Broadcast) -> Result<(), SealError> {
         self.fanout.publish(self.sealer.seal(broadcast)?);
         Ok(())
     }
 
-    /// Draws a new key of the next epoch and seals under it from now on. The caller hands the
-    /// returned key to every session that may keep listening: after a key was revoked, and at the
-    /// latest every hour.
+    /// Switches to a new random fan-out key with the next epoch, and returns it. The caller must
+    /// send the key to every minion that may keep listening.
+    ///
+    /// Call this after a minion's key was revoked, and at least once an hour.
     pub fn rekey(&mut self) -> FanoutKey {
         let old = self.sealer.key();
         let key = FanoutKey {
@@ -68,25 +72,25 @@ impl Publisher {
         key
     }
 
-    /// Draws a capability that lets one connection subscribe. The session that hands it out revokes
-    /// it when it ends.
+    /// Issues a capability, a random token that lets one connection subscribe to the fan-out. The
+    /// session that gives it to a minion must revoke it when the session ends.
     pub fn admit(&self) -> Capability {
         let capability = Capability::issue(&*self.entropy);
         self.fanout.admit(capability);
         capability
     }
 
-    /// Withdraws a capability, and cuts the connection that used it.
+    /// Revokes `capability`, and closes the connection that subscribed with it.
     pub fn revoke(&self, capability: Capability) {
         self.fanout.revoke(capability);
     }
 
-    /// Connections that are subscribed now.
+    /// Returns the number of connections that are currently subscribed.
     pub fn subscribers(&self) -> usize {
         self.fanout.subscribers()
     }
 
-    /// The address it publishes on.
+    /// Returns the address to which minions subscribe.
     pub fn address(&self) -> Address {
         self.fanout.address()
     }

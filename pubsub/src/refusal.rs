@@ -1,8 +1,8 @@
-//! What sessions refused, counted by reason: on a master, strangers and changed messages; on a
-//! minion, impostors of masters.
+//! Counters of rejected handshakes and session messages, by reason. A master rejects unknown peers
+//! and modified messages, and a minion rejects peers that pose as a master.
 //!
-//! The reasons are a fixed few words, fit for a label of metrics. Frames of the fan-out have their
-//! own counters: [`crate::subscriber::RefusedFrames`].
+//! The reasons are a small fixed set of strings, suitable as a metrics label. Fan-out frames have
+//! their own counters in [`crate::subscriber::RefusedFrames`].
 
 use crate::channel::SessionError;
 use parking_lot::Mutex;
@@ -10,7 +10,8 @@ use saltern_wire::handshake::HandshakeError;
 use std::collections::BTreeMap;
 
 impl SessionError {
-    /// The word for what was refused; `None` if nothing was, and the link merely failed.
+    /// Returns the metrics label for the reason why the peer or its message was rejected. Returns
+    /// `None` if nothing was rejected, because the link merely failed or the master was busy.
     #[must_use]
     pub fn refusal(&self) -> Option<&'static str> {
         Some(match self {
@@ -32,20 +33,20 @@ impl SessionError {
     }
 }
 
-/// How often each reason came up. One for a process; the code that handles a [`SessionError`] notes
-/// it.
+/// Counters of rejected handshakes and session messages, by reason. A process has one instance, and
+/// the code that handles a [`SessionError`] records the error here.
 #[derive(Debug, Default)]
 pub struct Refusals(Mutex<BTreeMap<&'static str, u64>>);
 
 impl Refusals {
-    /// Counts `error` if it is a refusal.
+    /// Counts `error` if it means that a peer or a message was rejected. Other errors are ignored.
     pub fn note(&self, error: &SessionError) {
         if let Some(reason) = error.refusal() {
             *self.0.lock().entry(reason).or_default() += 1;
         }
     }
 
-    /// All reasons that came up, with their counts.
+    /// Returns each reason that has occurred, with its count.
     #[must_use]
     pub fn snapshot(&self) -> Vec<(&'static str, u64)> {
         self.0.lock().iter().map(|(reason, count)| (*reason, *count)).collect()

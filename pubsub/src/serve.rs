@@ -1,8 +1,8 @@
-//! The master's end of a session: proves the master, and learns which minion is there.
+//! The master's end of a session. It proves the master's identity and authenticates the minion.
 //!
-//! What comes out is an identity that was proven, not one that is accepted: that is for the truth
-//! to say. A [`Caller`] is a peer that has proved nothing yet and may still be sent away with a
-//! slot, before any cryptography.
+//! The handshake shows only that the minion owns its key. Whether that key is accepted must be
+//! looked up in the replicated state. An [`UnauthenticatedPeer`] has sent its hello but proved
+//! nothing yet. A busy master can tell it to come back later without doing any cryptography.
 
 use crate::channel::{MessageReceiver, MessageSender, SessionError, in_time};
 use crate::clock::SystemClock;
@@ -16,74 +16,85 @@ use saltern_wire::master::Certificate;
 use saltern_wire::session::{ToMaster, ToMinion};
 use std::time::Duration;
 
-/// Sends to the minion.
+/// The half of a master's session that sends messages to the minion.
 pub type ServedSender = MessageSender<ToMinion>;
 
-/// Receives from the minion.
+/// The half of a master's session that receives messages from the minion.
 pub type ServedReceiver = MessageReceiver<ToMaster>;
 
-/// Who a master is, and why it may be believed.
+/// The key and certificate with which a master proves its identity to minions.
 #[derive(Debug, Clone)]
 pub struct MasterCredentials {
-    /// Its key.
+    /// The master's private key.
     pub identity: Identity,
-    /// Says that the key belongs to a master of the cluster.
+    /// The certificate which states that the key belongs to a master of the cluster.
     pub certificate: Signed<Certificate>,
-    /// Whose word that is.
+    /// The public key of the CA that issued the certificate.
     pub ca: PublicKey,
 }
 
-/// A minion that has said its first word, and cost nothing but that.
+/// A peer that has sent its first handshake message, on which the master has not spent any
+/// cryptography yet.
 pub struct Caller {
     link: Link,
     hello: Bytes,
 }
 
-/// An open session with a proven minion. Dropping both halves closes it.
+/// A master's open session with a minion that has proved that it owns its key. Dropping both
+/// `sender` and `receiver` closes it.
 pub struct ServedSession {
     /// The id that the minion claims.
     pub minion: MinionId,
-    /// The key that it proved.
+    /// The public key whose ownership the minion proved.
     pub public_key: PublicKey,
-    /// Sends to the minion.
+    /// The half that sends messages to the minion.
     pub sender: ServedSender,
-    /// Receives from the minion.
+    /// The half that receives messages from the minion.
     pub receiver: ServedReceiver,
-    /// How long this side's cryptography took.
+    /// The time that the master spent on the handshake's cryptography.
     pub worked: Duration,
-    /// How long the minion took to answer: the round trip, its cryptography, and whatever else it
-    /// has to do.
+    /// The time that the master waited for the minion's final handshake message. It includes the
+    /// round trip, the minion's cryptography and any other load on the minion.
     pub waited: Duration,
 }
 
 impl Caller {
-    /// Waits for the first message over `link`, `timeout` at most.
+    /// Waits for a minion's first handshake message on `link`.
+    ///
+    /// Fails if the link breaks or no message arrives within `timeout`.
     pub async fn listen(mut link: Link, timeout: Duration) -> Result<Self, SessionError> {
         let peer = link.peer.clone();
         let hello = in_time(&peer, timeout, async { Ok(link.receiver.recv().await?) }).await?;
         Ok(Self { link, hello })
     }
 
-    /// The other end's address, for people.
+    /// Returns the peer's network address, for logs and messages.
     #[must_use]
     pub fn peer(&self) -> &str {
         &self.link.peer
     }
 
-    /// The ticket that it shows. Nothing of it is proven.
+    /// Returns the ticket in the peer's hello, if a busy master gave it one earlier. The ticket has
+    /// not been validated.
     #[must_use]
     pub fn ticket(&self) -> Option<Ticket> {
         Ticket::in_hello(&self.hello)
     }
 
-    /// Has it come again later. Costs no cryptography.
+    /// Tells the peer to connect again at the time given in `slot`, and closes the link. This needs
+    /// no cryptography.
+    ///
+    /// Fails if the link breaks or the message is not sent within `timeout`.
     pub async fn turn_away(mut self, slot: Slot, timeout: Duration) -> Result<(), SessionError> {
         let peer = self.link.peer.clone();
         let slot = Bytes::copy_from_slice(&slot.to_bytes());
         in_time(&peer, timeout, async { Ok(self.link.sender.send(slot).await?) }).await
     }
 
-    /// Answers the handshake within `timeout`.
+    /// Completes the handshake and returns the open session.
+    ///
+    /// Fails if the link breaks, `timeout` passes, or the peer sends an invalid message or does not
+    /// prove that it owns its key.
     pub async fn serve(
         self,
         credentials: &MasterCredentials,
@@ -95,7 +106,8 @@ impl Caller {
         in_time(&peer, timeout, self.handshake(credentials, entropy, clock)).await
     }
 
-    /// The three messages, from the master's side.
+    /// Runs the master's side of the three-message handshake, and measures the time spent computing
+    /// and waiting.
     async fn handshake(
         self,
         credentials: &MasterCredentials,
@@ -104,32 +116,39 @@ impl Caller {
     ) -> Result<ServedSession, SessionError> {
         let Self { mut link, hello } = self;
         let peer = link.peer;
-        let refuse = |source| SessionError::Handshake { peer: peer.clone(), source };
-        let began = clock.monotonic();
+        let handshake_error = |source| SessionError::Handshake { peer: peer.clone(), source };
+
+        // Reply to the hello with the proof of this master's identity.
+        let reply_started = clock.monotonic();
         let MasterCredentials { identity, certificate, ca } = credentials.clone();
         let mut responder = Responder::new(identity, certificate, ca, entropy);
-        let answer = responder.handle_hello(&hello).map_err(refuse)?;
-        let answering = clock.monotonic().saturating_sub(began);
-        link.sender.send(answer.into()).await?;
-        let asked = clock.monotonic();
-        let proof = link.receiver.recv().await?;
+        let reply = responder.handle_hello(&hello).map_err(handshake_error)?;
+        let reply_time = clock.monotonic().saturating_sub(reply_started);
+        link.sender.send(reply.into()).await?;
 
-        let began = clock.monotonic();
-        let established = responder.handle_proof(&proof).map_err(refuse)?;
-        let worked = answering + clock.monotonic().saturating_sub(began);
+        // Wait for the minion's proof of its identity, and verify it.
+        let sent_at = clock.monotonic();
+        let proof = link.receiver.recv().await?;
+        let received_at = clock.monotonic();
+        let established = responder.handle_proof(&proof).map_err(handshake_error)?;
+        let verify_time = clock.monotonic().saturating_sub(received_at);
+
         Ok(ServedSession {
             minion: established.peer.minion,
             public_key: established.peer.public_key,
             sender: MessageSender::new(link.sender, established.sender, peer.clone()),
             receiver: MessageReceiver::new(link.receiver, established.receiver, peer),
-            worked,
-            waited: began.saturating_sub(asked),
+            worked: reply_time + verify_time,
+            waited: received_at.saturating_sub(sent_at),
         })
     }
 }
 
 impl ServedSession {
-    /// Answers a minion's handshake over `link` within `timeout`, without queueing it.
+    /// Runs the master's whole side of the handshake over `link`, without admission control.
+    ///
+    /// Fails if the link breaks, `timeout` passes, or the peer sends an invalid message or does not
+    /// prove that it owns its key.
     pub async fn accept(
         link: Link,
         credentials: &MasterCredentials,

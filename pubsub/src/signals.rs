@@ -1,10 +1,11 @@
-//! How the master and the minion treat Unix signals.
+//! The handling of Unix signals in the master and the minion.
 //!
-//! | signal | effect |
-//! |---|---|
-//! | SIGTERM, SIGINT | The process stops. It never restarts itself afterwards: see [`exec_unless_stopping`]. |
-//! | SIGUSR1 | The process logs what each of its threads is doing, and continues. Salt prints its stacks. |
-//! | SIGUSR2 | The process logs that it has no profiler, and continues. Salt starts or stops its profiler. |
+//! - SIGTERM and SIGINT stop the process. It never restarts itself afterwards (see
+//!   [`exec_unless_stopping`]).
+//! - SIGUSR1 makes the process log what each of its threads is doing, and continue. Salt prints
+//!   its stacks on this signal.
+//! - SIGUSR2 makes the process log that it has no profiler, and continue. Salt starts or stops its
+//!   profiler on this signal.
 //!
 //! Signal handlers belong to the whole process, so the state of this module is global.
 
@@ -23,8 +24,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// first.
 static STOP_REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
-/// Whether the process is about to replace itself. While this is set, the handler of a stop signal
-/// exits at once.
+/// Whether the process is about to replace itself with `exec`. While this is set, the handler of a
+/// stop signal exits immediately.
 static EXEC_PENDING: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
 /// A listener for SIGTERM and SIGINT. It remembers a signal that arrives while no task is waiting.
@@ -34,9 +35,10 @@ pub struct StopSignals {
 }
 
 impl StopSignals {
-    /// Starts listening. From now on the two signals no longer kill the process.
+    /// Starts listening for SIGTERM and SIGINT, which from now on no longer kill the process. It
+    /// must be called inside a tokio runtime.
     ///
-    /// Must be called inside a tokio runtime. Fails if the system refuses to install a handler.
+    /// Fails if the system refuses to install a handler.
     pub fn listen() -> io::Result<Self> {
         for stop_signal in [SIGTERM, SIGINT] {
             // The order matters. The handler sets one flag and then reads the other, and
@@ -62,9 +64,10 @@ impl StopSignals {
 }
 
 /// Replaces this process with `command`, or exits with status 0 if a stop signal has arrived.
+/// Neither case runs destructors. Returns only if `exec` fails.
 ///
-/// A signal that was handled before `exec` is unknown to the new program, which would keep running
-/// although it was told to stop. Neither way runs destructors. Returns only if `exec` fails.
+/// The check is needed because the new program would not learn of a signal that was handled before
+/// `exec`, and would keep running.
 pub fn exec_unless_stopping(command: &mut Command) -> io::Error {
     EXEC_PENDING.store(true, Ordering::SeqCst);
     if STOP_REQUESTED.load(Ordering::SeqCst) {
@@ -82,8 +85,8 @@ pub fn exec_unless_stopping(command: &mut Command) -> io::Error {
 /// Keeps SIGUSR1 and SIGUSR2 from killing this process. Programs that it starts get the default
 /// behaviour.
 ///
-/// Every process of a daemon calls this first, because `systemctl kill` sends a signal to all of
-/// them.
+/// Every process of a daemon calls this first, because `systemctl kill` signals all processes of
+/// the service.
 pub fn survive_user_signals() {
     for user_signal in [SIGUSR1, SIGUSR2] {
         // Registration fails only for signals that cannot be caught.
@@ -91,13 +94,13 @@ pub fn survive_user_signals() {
     }
 }
 
-/// Answers SIGUSR1 and SIGUSR2 in the log, until the process ends.
+/// Starts a thread that responds to SIGUSR1 and SIGUSR2 with log messages until the process ends.
+/// It is a dedicated thread because operators send SIGUSR1 when the other threads seem to hang.
 ///
-/// The answers come from a thread of their own, because operators send SIGUSR1 when the other
-/// threads seem to hang. Fails if the system refuses the handlers or the thread.
+/// Fails if the system cannot install the handlers or start the thread.
 pub fn log_user_signals() -> io::Result<()> {
     let mut signals = Signals::new([SIGUSR1, SIGUSR2])?;
-    let answer = move || {
+    let log_signals = move || {
         for received in signals.forever() {
             if received == SIGUSR1 {
                 log_threads();
@@ -111,12 +114,12 @@ pub fn log_user_signals() -> io::Result<()> {
         }
     };
 
-    std::thread::Builder::new().name("saltern-signals".into()).spawn(answer)?;
+    std::thread::Builder::new().name("saltern-signals".into()).spawn(log_signals)?;
     Ok(())
 }
 
-/// Logs one line for each thread. The lines are warnings, so that they also appear with
-/// `log_level: warning`.
+/// Logs the state and CPU time of each thread of this process. The lines are warnings, so that they
+/// also appear with `log_level: warning`.
 fn log_threads() {
     let pid = std::process::id();
     tracing::warn!(
@@ -126,7 +129,10 @@ fn log_threads() {
 
     let threads = match std::fs::read_dir("/proc/self/task") {
         Ok(threads) => threads,
-        Err(error) => return tracing::warn!(%error, "cannot list the threads in /proc/self/task"),
+        Err(error) => {
+            tracing::warn!(%error, "cannot list the threads in /proc/self/task");
+            return;
+        }
     };
 
     for thread in threads.flatten() {
@@ -136,7 +142,7 @@ fn log_threads() {
             status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim()
         };
 
-        // The first figure of `schedstat` is the time on a processor, in nanoseconds.
+        // The first number in `schedstat` is the thread's CPU time, in nanoseconds.
         let schedstat = read_trimmed(&directory.join("schedstat"));
         let cpu_ns = schedstat.split(' ').next().and_then(|figure| figure.parse::<u64>().ok());
 

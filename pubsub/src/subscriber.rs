@@ -1,9 +1,9 @@
-//! A minion's end of a master's fan-out: opens frames, passes on what is genuine, counts what is
-//! not.
+//! The minion's end of a master's fan-out. It verifies and decrypts frames, passes on the genuine
+//! broadcasts, and counts the rejected frames.
 //!
-//! Session and fan-out are two connections, so the first frames of a new key may come before the
-//! key does. They are signed by the master all the same, and wait here, a bounded number of them,
-//! until the session brings the key.
+//! Keys arrive on the session and frames on another connection, so the first frames under a new key
+//! may arrive before the key. If the master's signature on such a frame is valid, the frame is
+//! parked here until the key arrives. The parked frames are limited in total size.
 
 use crate::channel::CHUNK_BYTES;
 use bytes::Bytes;
@@ -16,50 +16,57 @@ use saltern_wire::session::Grant;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Most bytes of frames that wait for their key: a few of the largest, or some hundred ordinary
-/// ones. A key is behind its first frame by less than a second; what does not fit is repaired when
-/// the master offers its open jobs again.
+/// The maximum total size of the frames that wait for their key to arrive, in bytes. It allows for
+/// a few of the largest frames, or a few hundred ordinary ones.
+///
+/// A key arrives less than a second after its first frame. Jobs in frames that do not fit are
+/// recovered when the master offers its open jobs again.
 const PARKED_BYTES_MAX: usize = 4 * FANOUT_FRAME_BYTES_MAX;
 
-/// Frames that were not passed on, by reason.
+/// Counters of the fan-out frames that a minion rejected, by reason.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RefusedFrames {
-    /// Too short, too long, of another version or without a broadcast in it.
+    /// The number of frames that were too short or too long, had another version, or held no valid
+    /// broadcast.
     pub malformed: u64,
-    /// Of another master.
+    /// The number of frames that named another master.
     pub wrong_master: u64,
-    /// Not signed by the master, or not sealed under its key.
+    /// The number of frames that the master had not signed, or that did not decrypt under its key.
     pub forged: u64,
-    /// Under a key that is no longer, or never came.
+    /// The number of frames whose key had expired or had not arrived.
     pub unknown_epoch: u64,
-    /// Seen before.
+    /// The number of frames that were duplicates or out of order.
     pub replayed: u64,
 }
 
 impl RefusedFrames {
-    /// All of them.
+    /// Returns the number of rejected frames, for all reasons together.
     pub fn total(&self) -> u64 {
         self.malformed + self.wrong_master + self.forged + self.unknown_epoch + self.replayed
     }
 }
 
-/// A subscription to one master's fan-out.
+/// A minion's subscription to the broadcasts of one master.
 pub struct Subscriber {
     link: Box<dyn LinkReceiver>,
     opener: FrameOpener,
     clock: Arc<dyn Clock>,
+    /// Frames that wait for their key to arrive.
     parked: VecDeque<Bytes>,
     parked_bytes: usize,
+    /// Decrypted broadcasts that the caller has not received yet.
     ready: VecDeque<Broadcast>,
     refused: RefusedFrames,
-    /// How much of an incomplete frame [`Subscriber::poll_progress`] has reported since the last
-    /// genuine one, in bytes.
+    /// The number of bytes of an incomplete frame that [`Subscriber::poll_progress`] has reported
+    /// since the last genuine broadcast.
     reported_bytes: usize,
 }
 
 impl Subscriber {
-    /// Subscribes with what `grant` gives; `public_key` is the certified key of the master that
-    /// gave it.
+    /// Subscribes to a master's fan-out, using the address, capability and key in `grant`.
+    /// `public_key` is the certified key of the master that sent the grant.
+    ///
+    /// Fails if the transport cannot subscribe at that address.
     pub async fn open(
         transport: &dyn Transport,
         grant: &Grant,
@@ -80,7 +87,9 @@ impl Subscriber {
         })
     }
 
-    /// The next genuine broadcast. Cancel safe. An error means that the subscription is over.
+    /// Waits for the next genuine broadcast. This method is cancel safe.
+    ///
+    /// Fails if the connection is lost, which ends the subscription.
     pub async fn recv(&mut self) -> Result<Broadcast, TransportError> {
         loop {
             if let Some(broadcast) = self.ready.pop_front() {
@@ -92,11 +101,11 @@ impl Subscriber {
         }
     }
 
-    /// Returns whether another [`CHUNK_BYTES`] of an incomplete frame have arrived since this last
-    /// returned `true`.
+    /// Returns whether another [`CHUNK_BYTES`] of an incomplete frame have arrived since this
+    /// method last returned `true`.
     ///
-    /// These bytes are not authenticated. Only a genuine frame resets the count, so forged bytes
-    /// can pass for progress at most `FANOUT_FRAME_BYTES_MAX / CHUNK_BYTES` times in a row.
+    /// These bytes are not authenticated yet. Only a genuine frame resets the count, so forged
+    /// bytes can count as progress at most `FANOUT_FRAME_BYTES_MAX / CHUNK_BYTES` times in a row.
     pub fn poll_progress(&mut self) -> bool {
         let arrived = self.link.partial_bytes();
         let has_advanced = arrived >= self.reported_bytes + CHUNK_BYTES;
@@ -106,7 +115,8 @@ impl Subscriber {
         has_advanced
     }
 
-    /// Takes a new key that came through the session, and opens what waited for it.
+    /// Installs a new fan-out key that arrived through the session, and decrypts the frames that
+    /// were waiting for it.
     pub fn rekey(&mut self, key: FanoutKey) {
         self.opener.rekey(key, self.clock.monotonic());
         self.parked_bytes = 0;
@@ -115,15 +125,19 @@ impl Subscriber {
         }
     }
 
-    /// Frames that were refused so far.
+    /// Returns the counts of the frames that were rejected so far.
     pub fn refused(&self) -> RefusedFrames {
         self.refused
     }
 
-    /// Opens, parks or counts one frame.
+    /// Decrypts `frame` and queues its broadcast. Parks the frame if its key has not arrived yet,
+    /// and otherwise counts it as rejected.
     fn handle_frame(&mut self, frame: Bytes) {
         let error = match self.opener.open(&frame, self.clock.monotonic()) {
-            Ok(broadcast) => return self.ready.push_back(broadcast),
+            Ok(broadcast) => {
+                self.ready.push_back(broadcast);
+                return;
+            }
             Err(error) => error,
         };
 
@@ -148,7 +162,12 @@ impl Subscriber {
         // Every refusal is counted but few are logged, so that an attacker cannot flood the log.
         let total = self.refused.total();
         if total.is_power_of_two() {
-            tracing::warn!(master = %self.opener.master(), %error, total, "a fan-out frame was refused");
+            tracing::warn!(
+                master = %self.opener.master(),
+                %error,
+                total,
+                "a fan-out frame was refused"
+            );
         }
     }
 }

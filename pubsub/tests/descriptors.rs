@@ -1,5 +1,5 @@
-//! File descriptors are given back, and a lack of them is survived. A process of its own, because
-//! it counts its own.
+//! Tests that connections release their file descriptors, and that a master survives running out of
+//! them. These tests have their own binary because they count the descriptors of the whole process.
 
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::io::{Address, Capability, Fanout, Listener, Transport};
@@ -9,9 +9,10 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+/// Polls `condition` until it is true. Panics after 20 seconds, naming `what`.
+async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let wait = async {
-        while !holds() {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -25,21 +26,21 @@ fn descriptors() -> usize {
     std::fs::read_dir("/proc/self/fd").expect("proc").count()
 }
 
-/// Waits until nothing is being closed any more, and counts.
+/// Waits until the number of open file descriptors has been the same for ten polls, and returns it.
 async fn settled() -> usize {
-    let mut before = descriptors();
-    let mut same = 0;
+    let mut previous = descriptors();
+    let mut unchanged_polls = 0;
     until("descriptors settle", || {
-        let now = descriptors();
-        same = if now == before { same + 1 } else { 0 };
-        before = now;
-        same == 10
+        let current = descriptors();
+        unchanged_polls = if current == previous { unchanged_polls + 1 } else { 0 };
+        previous = current;
+        unchanged_polls == 10
     })
     .await;
-    before
+    previous
 }
 
-/// Both ports of a master, and the transport that opened them.
+/// Opens a master's session port and fan-out port, and returns them with their transport.
 async fn ports(limits: ConnectionLimits) -> (ZmqTransport, Box<dyn Listener>, Arc<dyn Fanout>) {
     let transport = ZmqTransport::new(limits).expect("a private directory");
     let anywhere = Address::new("127.0.0.1", 0);
@@ -48,6 +49,7 @@ async fn ports(limits: ConnectionLimits) -> (ZmqTransport, Box<dyn Listener>, Ar
     (transport, listener, fanout)
 }
 
+/// Opens a link to `listener` and checks that one message gets through.
 async fn serve_one(transport: &ZmqTransport, listener: &mut dyn Listener) {
     let address = listener.address();
     let (ours, theirs) = tokio::join!(transport.dial(&address), listener.accept());
@@ -57,33 +59,35 @@ async fn serve_one(transport: &ZmqTransport, listener: &mut dyn Listener) {
     assert_eq!(theirs.receiver.recv().await.expect("recv"), "hello");
 }
 
-/// What a peer of this type says first.
-fn hello(socket: &str) -> Vec<u8> {
+/// Returns the ZMTP greeting and READY command that a peer of type `socket_type` sends first.
+fn hello(socket_type: &str) -> Vec<u8> {
     let mut bytes = vec![0; 64];
     (bytes[0], bytes[9], bytes[10]) = (0xff, 0x7f, 3);
     bytes[12..16].copy_from_slice(b"NULL");
     let mut ready = b"\x05READY\x0bSocket-Type".to_vec();
-    ready.extend_from_slice(&(socket.len() as u32).to_be_bytes());
-    ready.extend_from_slice(socket.as_bytes());
+    ready.extend_from_slice(&(socket_type.len() as u32).to_be_bytes());
+    ready.extend_from_slice(socket_type.as_bytes());
     bytes.extend_from_slice(&[4, ready.len() as u8]);
     bytes.extend_from_slice(&ready);
     bytes
 }
 
+/// Opens a raw TCP connection to `address` and writes `bytes` to it.
 async fn connect(address: &Address, bytes: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect((address.host(), address.port())).await.expect("connect");
     stream.write_all(bytes).await.expect("write");
     stream
 }
 
-/// Checks the cost per connection from which [`saltern_pubsub::zmq::Needs`] computes how many
-/// minions fit.
+/// Checks the number of descriptors per connection that [`saltern_pubsub::zmq::Needs`] assumes when
+/// it computes how many minions a master can serve.
 #[tokio::test]
 async fn a_connection_costs_a_master_one_descriptor() {
     const EACH: usize = 40;
     let (_transport, mut listener, fanout) = ports(ConnectionLimits::default()).await;
     let before = settled().await;
 
+    // Open raw connections to both ports, and keep them open.
     let mut held = Vec::new();
     for number in 0..EACH {
         held.push((
@@ -98,13 +102,14 @@ async fn a_connection_costs_a_master_one_descriptor() {
 
     until("all are welcome", || fanout.subscribers() == EACH).await;
     let connections = 2 * EACH;
-    let more = settled().await - before;
+    let added = settled().await - before;
 
-    // The other ends are in this process, too.
-    assert_eq!(more, 2 * connections, "{connections} connections");
+    // Each connection counts twice, because the clients are in this process too.
+    assert_eq!(added, 2 * connections, "{connections} connections");
 }
 
-/// A swarm computes from it how many processes it needs.
+/// Checks the number of descriptors per connection from which a swarm of simulated minions computes
+/// how many processes it needs.
 #[tokio::test]
 async fn a_connection_costs_a_minion_one_descriptor() {
     const EACH: usize = 40;
@@ -113,7 +118,7 @@ async fn a_connection_costs_a_minion_one_descriptor() {
     let mut subscriptions = Vec::new();
     let mut before = 0;
 
-    // The first one opens the sockets that all of them share.
+    // The first round opens the sockets that all connections share, so start counting after it.
     for number in 0..=EACH {
         let address = listener.address();
         let (ours, theirs) = tokio::join!(transport.dial(&address), listener.accept());
@@ -128,13 +133,14 @@ async fn a_connection_costs_a_minion_one_descriptor() {
     }
 
     let connections = 2 * EACH;
-    let more = settled().await - before;
+    let added = settled().await - before;
 
-    // The master's ends are in this process, too.
-    assert_eq!(more, 2 * connections, "{connections} connections");
+    // Each connection counts twice, because the master is in this process too.
+    assert_eq!(added, 2 * connections, "{connections} connections");
 }
 
-/// A greeting, and a frame of a terabyte.
+/// Sends a valid greeting and a frame header that announces a terabyte, then waits until the master
+/// closes the connection.
 async fn attack(address: &Address) {
     let mut bytes = vec![0; 64];
     (bytes[0], bytes[9], bytes[10]) = (0xff, 0x7f, 3);
@@ -143,8 +149,8 @@ async fn attack(address: &Address) {
     bytes.extend_from_slice(&(1_u64 << 40).to_be_bytes());
     let mut stream = TcpStream::connect((address.host(), address.port())).await.expect("connect");
     stream.write_all(&bytes).await.expect("write");
-    let mut heard = [0; 256];
-    while let Ok(1..) = stream.read(&mut heard).await {}
+    let mut discarded = [0; 256];
+    while let Ok(1..) = stream.read(&mut discarded).await {}
 }
 
 #[tokio::test]
@@ -155,9 +161,11 @@ async fn descriptors_come_back_and_their_lack_is_survived() {
     };
 
     let (transport, mut listener, fanout) = ports(limits).await;
-    let mut round = 0;
+
+    // Open and close many good and hostile connections, twice. The second round must not leave
+    // more descriptors open than the first.
     let mut before = 0;
-    while round < 2 {
+    for round in 0..2 {
         for number in 0..30 {
             serve_one(&transport, &mut *listener).await;
             let capability = Capability([number; 16]);
@@ -176,33 +184,37 @@ async fn descriptors_come_back_and_their_lack_is_survived() {
             );
         }
 
-        (before, round) = (now, round + 1);
+        before = now;
     }
 
-    // Room for some connections, and not for all who come: the client's end of each counts as well.
-    let was = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-    let tight = rustix::process::Rlimit { current: Some(before as u64 + 40), ..was };
+    // Prepare a limit that is too low for a flood of 60 connections, whose client ends count too.
+    let original_limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
+    let low_limit = rustix::process::Rlimit { current: Some(before as u64 + 40), ..original_limit };
     let mut flood = Vec::new();
 
-    // Sockets are made while there is room and connected when there is none.
+    // Create the sockets before lowering the limit, and connect them afterwards.
     for _ in 0..60 {
         let socket = tokio::net::TcpSocket::new_v4().expect("socket");
         flood.push(socket);
     }
 
-    rustix::process::setrlimit(rustix::process::Resource::Nofile, tight).expect("a lower limit");
+    rustix::process::setrlimit(rustix::process::Resource::Nofile, low_limit)
+        .expect("a lower limit");
     let address = format!("127.0.0.1:{}", listener.address().port()).parse().expect("address");
     let mut connected = Vec::new();
     for socket in flood {
         connected.push(socket.connect(address).await.expect("the kernel completes it"));
     }
 
+    // Accepting fails, but backs off instead of spinning.
     let counters = transport.counters();
     until("accepting fails", || counters.accept_failed.load(Relaxed) > 0).await;
     assert!(counters.accept_failed.load(Relaxed) < 100, "accepting rests between failures");
 
+    // Once descriptors are available again, the master serves links and has leaked nothing.
     drop(connected);
-    rustix::process::setrlimit(rustix::process::Resource::Nofile, was).expect("the old limit");
+    rustix::process::setrlimit(rustix::process::Resource::Nofile, original_limit)
+        .expect("the old limit");
     serve_one(&transport, &mut *listener).await;
     assert!(settled().await <= before, "the flood left descriptors behind");
 }

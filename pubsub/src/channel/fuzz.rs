@@ -1,4 +1,4 @@
-//! Fuzz target: what a proven, but hostile, other side puts into a session's chunks.
+//! Fuzz target for the session chunks that an authenticated but hostile peer could send.
 
 use super::*;
 use saltern_wire::MinionId;
@@ -8,7 +8,7 @@ use saltern_wire::io::Entropy;
 use saltern_wire::master::Certificate;
 use saltern_wire::session::ToMaster;
 
-/// A link on which nothing comes: the target hands the chunks over itself.
+/// A link that never delivers anything. The fuzz target passes chunks to the receiver directly.
 struct NoLink;
 
 #[async_trait::async_trait]
@@ -18,6 +18,7 @@ impl LinkReceiver for NoLink {
     }
 }
 
+/// An entropy source that always yields the same bytes.
 struct Fixed;
 
 impl Entropy for Fixed {
@@ -26,7 +27,7 @@ impl Entropy for Fixed {
     }
 }
 
-/// A master's receiving half.
+/// Runs a handshake between a minion and a master, and returns the master's receiving half.
 fn receiver() -> MessageReceiver<ToMaster> {
     let [ca, master, minion] = [1, 2, 3].map(|seed| Identity::from_seed([seed; 32]));
     let cluster = saltern_wire::ClusterId::from_bytes([5; 16]);
@@ -39,6 +40,7 @@ fn receiver() -> MessageReceiver<ToMaster> {
         generation: 1,
     };
 
+    // Run the three messages of the handshake.
     let expectation =
         Expectation { ca: ca.public_key().fingerprint(), cluster: None, generation_min: 0 };
     let mut responder =
@@ -51,7 +53,7 @@ fn receiver() -> MessageReceiver<ToMaster> {
     MessageReceiver::new(Box::new(NoLink), established.receiver, "peer".into())
 }
 
-/// Chunks as the target reads them: each begins with its length.
+/// Encodes chunks as fuzz input, in which each chunk is preceded by its one-byte length.
 fn chunks(parts: &[&[u8]]) -> Vec<u8> {
     parts
         .iter()
@@ -61,14 +63,16 @@ fn chunks(parts: &[&[u8]]) -> Vec<u8> {
 
 #[test]
 fn fuzz_session_chunks() {
+    // Seed the corpus with a ping in one chunk, in two chunks, and both in sequence.
     let ping = encode(&ToMaster::Ping { sequence: 3, round_trip_us: None });
-    let whole = [&[LAST][..], &ping].concat();
+    let unsplit = [&[LAST][..], &ping].concat();
     let (first, rest) = ping.split_at(ping.len() / 2);
-    let cut = [[&[MORE][..], first].concat(), [&[LAST][..], rest].concat()];
-    saltern_wire::keep!("session_chunks", "whole", chunks(&[&whole]));
-    saltern_wire::keep!("session_chunks", "cut", chunks(&[&cut[0], &cut[1]]));
-    saltern_wire::keep!("session_chunks", "two", chunks(&[&whole, &cut[0], &cut[1]]));
+    let split = [[&[MORE][..], first].concat(), [&[LAST][..], rest].concat()];
+    saltern_wire::keep!("session_chunks", "whole", chunks(&[&unsplit]));
+    saltern_wire::keep!("session_chunks", "cut", chunks(&[&split[0], &split[1]]));
+    saltern_wire::keep!("session_chunks", "two", chunks(&[&unsplit, &split[0], &split[1]]));
 
+    // Whatever the input, decoded messages must round-trip and the buffer must stay bounded.
     let mut receiver = receiver();
     saltern_wire::fuzz!("session_chunks", |bytes: &[u8]| {
         receiver.joined.clear();

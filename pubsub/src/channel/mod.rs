@@ -1,18 +1,19 @@
-//! Typed, encrypted messages over a link, in two halves that two tasks may own.
+//! Typed, encrypted messages over a link. A session has a sending half and a receiving half, which
+//! two different tasks may own.
 //!
 //! ```text
 //!   message → encode → chunks of at most 8 KiB → (flag 1 · chunk) → Noise → link
 //! ```
 //!
-//! The flag is 1 while more chunks of the same message follow and 0 on its last; it lies inside the
-//! encryption.
+//! The flag byte is 1 if more chunks of the same message follow, and 0 on the last chunk. It is
+//! encrypted together with the chunk.
 //!
 //! Chunks are small so that both ends can follow the progress of a long message on a slow link.
 //! Each chunk is authenticated, so only the peer itself can show progress.
 //!
-//! **Invariants.** A joined message never exceeds `SESSION_MESSAGE_BYTES_MAX`. An error of a half
-//! is final for the session, with one exception: [`SessionError::Large`] on sending, after which
-//! nothing was sent and the session goes on.
+//! A reassembled message never exceeds `SESSION_MESSAGE_BYTES_MAX`. An error in either half ends
+//! the session. The one exception is [`SessionError::Large`] on sending: nothing was sent, so the
+//! session can continue.
 
 use bytes::{Bytes, BytesMut};
 use saltern_wire::cast;
@@ -24,72 +25,75 @@ use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-/// Why a session did not open, or is over.
+/// The reason why a session between a minion and a master could not be opened, or has ended.
 #[derive(Debug, thiserror::Error)]
 pub enum SessionError {
-    /// The link failed.
+    /// The underlying link failed.
     #[error(transparent)]
     Transport(#[from] TransportError),
-    /// The master is busy and gave a slot. Not a failure: the minion is served if it comes back at
-    /// that time.
+    /// The master is busy and assigned the minion a later time slot. This is not a failure: the
+    /// minion is served if it reconnects at that time.
     #[error("{peer} has a queue: to come again in {} ms", slot.wait_ms)]
     Slot {
-        /// The other end's address.
+        /// The peer's address.
         peer: String,
-        /// When to come again, and with what.
+        /// The time to wait before reconnecting, and the ticket to present then.
         slot: Slot,
     },
-    /// The handshake was refused by this side.
+    /// This side rejected the handshake.
     #[error("session with {peer}: {source}")]
     Handshake {
-        /// The other end's address.
+        /// The peer's address.
         peer: String,
-        /// Why.
+        /// The reason for the rejection.
         source: HandshakeError,
     },
-    /// A message was changed, repeated or moved on its way.
+    /// Encryption or decryption failed, for example because a message was modified, replayed or
+    /// reordered in transit.
     #[error("session with {peer}: {source}")]
     Cipher {
-        /// The other end's address.
+        /// The peer's address.
         peer: String,
-        /// What was noticed.
+        /// The underlying cipher error.
         source: CipherError,
     },
-    /// The other side, proven as it is, sent something that is no message.
+    /// The authenticated peer sent bytes that do not decode as a message.
     #[error("session with {peer}: {source}")]
     Codec {
-        /// The other end's address.
+        /// The peer's address.
         peer: String,
-        /// What was noticed.
+        /// The underlying decoding error.
         source: CodecError,
     },
-    /// The chunks of a message do not fit together.
+    /// The peer sent a malformed chunk of a message.
     #[error("session with {peer}: {cause}")]
     Chunks {
-        /// The other end's address.
+        /// The peer's address.
         peer: String,
-        /// What was noticed.
+        /// A description of the defect.
         cause: &'static str,
     },
-    /// The message is longer than a session carries. On sending, nothing was sent.
+    /// The message exceeds the size limit of a session. If this happens on sending, nothing was
+    /// sent.
     #[error("a message for {peer} has {len} bytes, the limit is {max}")]
     Large {
-        /// The other end's address.
+        /// The peer's address.
         peer: String,
-        /// Length found, in bytes.
+        /// The length of the message, in bytes.
         len: usize,
         /// The limit, in bytes.
         max: usize,
     },
-    /// An earlier send was given up half way, so the stream of messages has a hole.
+    /// An earlier send was cancelled or failed partway through a message, so no further message can
+    /// be sent.
     #[error("the session with {peer} ended when a send was given up half way")]
     Torn {
-        /// The other end's address.
+        /// The peer's address.
         peer: String,
     },
 }
 
-/// What has arrived on a session.
+/// The result of waiting on a session: a message, or progress on a long message.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Received<T> {
     /// A complete message.
@@ -98,8 +102,8 @@ pub enum Received<T> {
     Progress,
 }
 
-/// Plain bytes of a message in one chunk: half a second at 128 kbit/s. A receiver accepts any size
-/// that Noise allows.
+/// The number of plaintext bytes that a sender puts in one chunk. A chunk takes half a second at
+/// 128 kbit/s. A receiver accepts any chunk size that Noise allows.
 pub const CHUNK_BYTES: usize = 8 * 1024;
 
 /// The flag of a message's last chunk.
@@ -113,6 +117,7 @@ pub struct MessageSender<T> {
     link: Box<dyn LinkSender>,
     cipher: SendCipher,
     peer: String,
+    /// Whether a send has started and not completed, so that the peer may hold a partial message.
     torn: bool,
     of: PhantomData<fn(&T)>,
 }
@@ -122,17 +127,22 @@ impl<T: Encoded> MessageSender<T> {
         Self { link, cipher, peer, torn: false, of: PhantomData }
     }
 
-    /// Sends one message, waiting for room. Not cancel safe: a send that is dropped before it is
-    /// done ends the session.
+    /// Sends one message, waiting while the link's buffer is full.
+    ///
+    /// Not cancel safe: dropping the future before it completes ends the session.
+    ///
+    /// Fails with [`SessionError::Large`] if the encoded message is too long, in which case the
+    /// session stays usable. Also fails if the link or the cipher fails, or if an earlier send was
+    /// interrupted.
     pub async fn send(&mut self, message: &T) -> Result<(), SessionError> {
         self.send_chunks(message, None).await
     }
 
-    /// Sends one message like [`Self::send`], however long that takes, provided that it keeps
-    /// moving.
+    /// Sends one message like [`Self::send`], but gives up if the link stalls. The total time is
+    /// not limited.
     ///
-    /// Fails with [`TransportError::TimedOut`] if there is no room for the next chunk within
-    /// `stall_timeout`.
+    /// Fails like [`Self::send`], and with [`TransportError::TimedOut`] if the link does not accept
+    /// the next chunk within `stall_timeout`.
     pub async fn send_unless_stalled(
         &mut self,
         message: &T,
@@ -141,6 +151,8 @@ impl<T: Encoded> MessageSender<T> {
         self.send_chunks(message, Some(stall_timeout)).await
     }
 
+    /// Encodes `message` and sends it as a series of encrypted chunks. `stall_timeout`, if given,
+    /// limits the wait for each chunk.
     async fn send_chunks(
         &mut self,
         message: &T,
@@ -157,6 +169,7 @@ impl<T: Encoded> MessageSender<T> {
             return Err(SessionError::Large { peer: self.peer.clone(), len, max });
         }
 
+        // The flag stays set if this future is dropped or fails before the last chunk is sent.
         self.torn = true;
         let mut chunks = body.chunks(CHUNK_BYTES).peekable();
         let mut plaintext = Vec::with_capacity(1 + len.min(CHUNK_BYTES));
@@ -164,9 +177,11 @@ impl<T: Encoded> MessageSender<T> {
             plaintext.clear();
             plaintext.push(if chunks.peek().is_some() { MORE } else { LAST });
             plaintext.extend_from_slice(chunk);
+
             let sealed = self.cipher.encrypt(&plaintext);
             let sealed = sealed
                 .map_err(|source| SessionError::Cipher { peer: self.peer.clone(), source })?;
+
             let sending = self.link.send(Bytes::from(sealed));
             match stall_timeout {
                 Some(timeout) => in_time(&self.peer, timeout, async { Ok(sending.await?) }).await?,
@@ -178,7 +193,7 @@ impl<T: Encoded> MessageSender<T> {
         Ok(())
     }
 
-    /// The other end's address, for people.
+    /// Returns the peer's address, for logs and error messages.
     pub fn peer(&self) -> &str {
         &self.peer
     }
@@ -189,6 +204,7 @@ pub struct MessageReceiver<T> {
     link: Box<dyn LinkReceiver>,
     cipher: ReceiveCipher,
     peer: String,
+    /// The chunks received so far of a message that is still incomplete.
     joined: BytesMut,
     of: PhantomData<fn() -> T>,
 }
@@ -198,7 +214,10 @@ impl<T: Encoded> MessageReceiver<T> {
         Self { link, cipher, peer, joined: BytesMut::new(), of: PhantomData }
     }
 
-    /// The next message. Cancel safe. An error is final.
+    /// Waits for the next complete message. Cancel safe.
+    ///
+    /// Fails if the link fails, or if the peer's data cannot be decrypted, is malformed or is too
+    /// long. Any error ends the session.
     pub async fn recv(&mut self) -> Result<T, SessionError> {
         loop {
             if let Received::Message(message) = self.recv_or_progress().await? {
@@ -207,8 +226,10 @@ impl<T: Encoded> MessageReceiver<T> {
         }
     }
 
-    /// Returns the next message, or reports that a long one has advanced. Cancel safe. An error is
-    /// final.
+    /// Returns the next message, or reports that a long message has advanced by [`CHUNK_BYTES`].
+    /// Cancel safe.
+    ///
+    /// Fails like [`Self::recv`]. Any error ends the session.
     pub async fn recv_or_progress(&mut self) -> Result<Received<T>, SessionError> {
         // Progress is counted in bytes, so that a peer cannot keep a session alive with tiny
         // chunks.
@@ -227,11 +248,12 @@ impl<T: Encoded> MessageReceiver<T> {
         }
     }
 
-    /// Takes one chunk and gives the message if it was the last.
+    /// Adds one decrypted chunk to the message being received. Returns the decoded message if this
+    /// was its last chunk, and `None` if more chunks follow.
     fn handle_chunk(&mut self, plaintext: &[u8]) -> Result<Option<T>, SessionError> {
-        let refuse = |cause| SessionError::Chunks { peer: self.peer.clone(), cause };
+        let malformed = |cause| SessionError::Chunks { peer: self.peer.clone(), cause };
         let (flag, chunk) =
-            plaintext.split_first().ok_or_else(|| refuse("a chunk without a flag"))?;
+            plaintext.split_first().ok_or_else(|| malformed("a chunk without a flag"))?;
         let len = self.joined.len() + chunk.len();
         let max = SESSION_MESSAGE_BYTES_MAX;
         if len > max {
@@ -240,16 +262,17 @@ impl<T: Encoded> MessageReceiver<T> {
 
         match *flag {
             MORE if chunk.is_empty() => {
-                return Err(refuse("an empty chunk that says more follows"));
+                return Err(malformed("an empty chunk that says more follows"));
             }
             MORE => {
                 self.joined.extend_from_slice(chunk);
                 return Ok(None);
             }
             LAST => {}
-            _ => return Err(refuse("a chunk whose flag is neither 0 nor 1")),
+            _ => return Err(malformed("a chunk whose flag is neither 0 nor 1")),
         }
 
+        // A message that fits in one chunk is decoded without copying it.
         let message = if self.joined.is_empty() {
             decode(chunk)
         } else {
@@ -260,13 +283,15 @@ impl<T: Encoded> MessageReceiver<T> {
         message.map(Some).map_err(|source| SessionError::Codec { peer: self.peer.clone(), source })
     }
 
-    /// The other end's address, for people.
+    /// Returns the peer's address, for logs and error messages.
     pub fn peer(&self) -> &str {
         &self.peer
     }
 }
 
-/// Waits for `work` with `peer`, but not longer than `timeout`.
+/// Awaits `work` for at most `timeout`.
+///
+/// Fails with the error of `work`, or with a [`TransportError::TimedOut`] that names `peer`.
 pub(crate) async fn in_time<T>(
     peer: &str,
     timeout: Duration,

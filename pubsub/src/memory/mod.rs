@@ -1,17 +1,18 @@
-//! A network in memory: every host of a process or of a simulation, with links that can be cut,
-//! stalled and frozen.
+//! An in-memory network that connects the hosts of a test or a simulation. Its links can be dropped
+//! or blocked, and its hosts can be frozen.
 //!
 //! ```text
 //!   MemoryNetwork ── host("m1") ──▶ MemoryTransport     dial, listen, subscribe, fanout
 //!        └─ partition · heal · freeze · thaw · drop_links
 //! ```
 //!
-//! A partition behaves as TCP does: what was sent waits, and flows again when the route reopens,
-//! unless either end gave up before. A frozen host has all its routes blocked. Bounds are those of
-//! the real transport, so a peer that does not drain is cut off here as well.
+//! A partition behaves as it does with TCP. Sent data waits, and is delivered when the route
+//! reopens, unless either end has given up by then. Freezing a host blocks all of its routes.
+//! Queues have the same limits as in the real transport, so a peer that does not read is
+//! disconnected here too.
 //!
-//! **Invariants.** No task is started, no clock is read and no random number drawn: under a seeded
-//! single-threaded runtime the same calls give the same order.
+//! This module starts no task, reads no clock and draws no random number. On a seeded
+//! single-threaded runtime, the same calls therefore produce the same order of events.
 
 mod pipe;
 mod transport;
@@ -25,41 +26,47 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, mpsc};
 
-/// Links that wait to be accepted by one listener; the backlog of a TCP socket.
+/// The maximum number of links that wait for one listener to accept them, like the backlog of a TCP
+/// socket.
 const BACKLOG_MAX: usize = 4096;
 
-/// First port that is given where 0 is asked for.
+/// The first port that is assigned to a caller that binds to port 0.
 const EPHEMERAL_PORT_FIRST: u16 = 49_152;
 
-/// A name and a port.
+/// A host name and a port.
 type Endpoint = (String, u16);
 
-/// One fan-out as the network sees it.
+/// The state of one fan-out (a master's broadcast socket) on the in-memory network.
 #[derive(Default)]
 struct Fan {
+    /// The capabilities that may still be used, once each, to subscribe.
     admitted: BTreeSet<Capability>,
+    /// Each subscriber's pipe, with the capability that it used.
     subscribers: Vec<(Capability, Arc<Pipe>)>,
 }
 
-/// Everything that is connected to everything.
+/// The endpoints, connections and injected faults of an in-memory network.
 #[derive(Default)]
 struct State {
     listeners: BTreeMap<Endpoint, mpsc::Sender<Link>>,
     fans: BTreeMap<Endpoint, Fan>,
     pipes: Vec<Weak<Pipe>>,
+    /// The blocked routes, as (sending host, receiving host).
     blocked: BTreeSet<(String, String)>,
     frozen: BTreeSet<String>,
+    /// The next ephemeral port to try, as an offset from `EPHEMERAL_PORT_FIRST`.
     ports: u16,
 }
 
 impl State {
-    /// Whether what `from` sends reaches `to` now.
+    /// Returns whether data sent by host `from` currently reaches host `to`.
     fn flows(&self, from: &str, to: &str) -> bool {
         let frozen = self.frozen.contains(from) || self.frozen.contains(to);
         !frozen && !self.blocked.contains(&(from.to_owned(), to.to_owned()))
     }
 
-    /// Remembers a pipe, to wake and to cut it.
+    /// Records a pipe so that the network can later wake or reset it. Forgets dropped pipes
+    /// whenever the list is full.
     fn register(&mut self, pipe: &Arc<Pipe>) {
         if self.pipes.len() == self.pipes.capacity() {
             self.pipes.retain(|pipe| pipe.strong_count() > 0);
@@ -67,7 +74,7 @@ impl State {
         self.pipes.push(Arc::downgrade(pipe));
     }
 
-    /// A port of `host` that has no listener.
+    /// Returns an ephemeral port of `host` to which no listener or fan-out is bound.
     fn free_port(&mut self, host: &str) -> u16 {
         loop {
             let port = EPHEMERAL_PORT_FIRST + self.ports;
@@ -80,7 +87,7 @@ impl State {
     }
 }
 
-/// What all hosts of one network share.
+/// The state that all hosts of one in-memory network share.
 struct Shared {
     state: Mutex<State>,
     /// Notified when a route or an endpoint opens or closes.
@@ -102,7 +109,7 @@ impl Shared {
     }
 }
 
-/// A network. Clones are the same network.
+/// An in-memory network with fault injection. Clones refer to the same network.
 #[derive(Clone)]
 pub struct MemoryNetwork {
     shared: Arc<Shared>,
@@ -115,7 +122,7 @@ impl Default for MemoryNetwork {
 }
 
 impl MemoryNetwork {
-    /// A network on which everyone reaches everyone.
+    /// Creates a network on which every host can reach every other host.
     pub fn new() -> Self {
         Self {
             shared: Arc::new(Shared {
@@ -125,25 +132,25 @@ impl MemoryNetwork {
         }
     }
 
-    /// The transport of the host that others dial as `name`: a host name or an address, without a
-    /// port.
+    /// Returns the transport of the host that other hosts dial as `name`. The name is a host name
+    /// or an IP address, without a port.
     pub fn host(&self, name: impl Into<String>) -> MemoryTransport {
         MemoryTransport::new(self.shared.clone(), name.into())
     }
 
-    /// Blocks the routes between two hosts, both ways.
+    /// Blocks traffic between two hosts in both directions.
     pub fn partition(&self, a: &str, b: &str) {
         self.partition_one_way(a, b);
         self.partition_one_way(b, a);
     }
 
-    /// Blocks what `from` sends to `to`; the other way stays open.
+    /// Blocks traffic from host `from` to host `to`. The opposite direction stays open.
     pub fn partition_one_way(&self, from: &str, to: &str) {
         self.shared.state.lock().blocked.insert((from.to_owned(), to.to_owned()));
         self.shared.ring();
     }
 
-    /// Opens the routes between two hosts, both ways.
+    /// Unblocks traffic between two hosts in both directions.
     pub fn heal(&self, a: &str, b: &str) {
         {
             let mut state = self.shared.state.lock();
@@ -153,26 +160,26 @@ impl MemoryNetwork {
         self.shared.ring();
     }
 
-    /// Opens every route. Frozen hosts stay frozen.
+    /// Removes all partitions. Frozen hosts stay frozen.
     pub fn heal_all(&self) {
         self.shared.state.lock().blocked.clear();
         self.shared.ring();
     }
 
-    /// Blocks every route from and to a host, as if its machine stood still: connections stay open
-    /// and nothing moves.
+    /// Blocks all traffic from and to `host`, as if its machine were paused. Its connections stay
+    /// open.
     pub fn freeze(&self, host: &str) {
         self.shared.state.lock().frozen.insert(host.to_owned());
         self.shared.ring();
     }
 
-    /// Lets a frozen host go on.
+    /// Lets traffic from and to a frozen host flow again.
     pub fn thaw(&self, host: &str) {
         self.shared.state.lock().frozen.remove(host);
         self.shared.ring();
     }
 
-    /// Cuts every link and subscription between two hosts. New ones may be opened at once.
+    /// Resets every link and subscription between two hosts. New ones can be opened immediately.
     pub fn drop_links(&self, a: &str, b: &str) {
         let pipes: Vec<_> =
             self.shared.state.lock().pipes.iter().filter_map(Weak::upgrade).collect();
@@ -182,7 +189,8 @@ impl MemoryNetwork {
     }
 }
 
-/// The real transport refuses longer ones; so does this.
+/// Fails with a protocol error if a message of `len` bytes exceeds `max`, as the real transport
+/// does.
 fn fits(peer: &str, len: usize, max: usize) -> Result<(), saltern_wire::io::TransportError> {
     if len <= max {
         return Ok(());
@@ -191,7 +199,7 @@ fn fits(peer: &str, len: usize, max: usize) -> Result<(), saltern_wire::io::Tran
     Err(saltern_wire::io::TransportError::Protocol { peer: peer.to_owned(), cause })
 }
 
-/// Formats an endpoint for messages.
+/// Formats an endpoint as `host:port`, for error messages.
 fn named(endpoint: &Endpoint) -> String {
     Address::new(endpoint.0.clone(), endpoint.1).to_string()
 }

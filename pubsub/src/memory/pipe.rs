@@ -1,5 +1,5 @@
-//! One direction of a connection: a bounded queue of whole messages over a route that may be
-//! blocked.
+//! One direction of an in-memory connection: a bounded queue of complete messages, on a route that
+//! may be blocked.
 
 use super::Shared;
 use bytes::Bytes;
@@ -8,19 +8,20 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// Counted for each message beside its bytes, so that empty messages are bounded as well.
+/// The number of bytes charged for each message in addition to its length, so that the number of
+/// empty messages is bounded too.
 const OVERHEAD_BYTES: usize = 64;
 
-/// What is under way.
+/// The messages in transit on a pipe, and the reason why the pipe closed, if it has.
 struct Queue {
     messages: VecDeque<Bytes>,
     bytes: usize,
-    /// Set when no more will be sent; what is queued is still received.
+    /// The reason why the sender closed the pipe. Queued messages are still delivered.
     ended: Option<String>,
-    /// Set when the connection is gone; what is queued is lost.
+    /// The reason why the connection was reset. Queued messages are lost.
     cut: Option<String>,
-    /// Set when the receiver is gone. The sender hears of it when the route back is open, as with
-    /// TCP's reset.
+    /// The reason why the receiver left. As with a TCP reset, the sender only notices once the
+    /// route back to it is open.
     abandoned: Option<String>,
 }
 
@@ -34,13 +35,13 @@ pub(super) struct Pipe {
     changed: Notify,
 }
 
-/// What came of offering a message.
+/// The result of trying to queue a message on a pipe.
 pub(super) enum Offered {
-    /// It is queued.
+    /// The message was queued.
     Taken,
-    /// There is no room now.
+    /// The queue is full. The message is handed back.
     Full(Bytes),
-    /// The connection is gone, and why.
+    /// The connection is closed, for the given reason.
     Gone(String),
 }
 
@@ -57,21 +58,22 @@ impl Pipe {
         pipe
     }
 
-    /// Whether it connects these two hosts.
+    /// Returns whether this pipe connects hosts `a` and `b`, in either direction.
     pub(super) fn joins(&self, a: &str, b: &str) -> bool {
         (self.from == a && self.to == b) || (self.from == b && self.to == a)
     }
 
-    /// Wakes both ends to look again.
+    /// Wakes the waiting sender and receiver so that they check the pipe again.
     pub(super) fn ring(&self) {
         self.changed.notify_waiters();
     }
 
-    /// Queues a message if there is room. An empty queue takes any message.
+    /// Queues a message if the queue has capacity for it. An empty queue accepts a message of any
+    /// size.
     pub(super) fn offer(&self, message: Bytes) -> Offered {
-        let hears = self.network.flows(&self.to, &self.from);
+        let return_route_open = self.network.flows(&self.to, &self.from);
         let mut queue = self.queue.lock();
-        let abandoned = queue.abandoned.as_ref().filter(|_| hears);
+        let abandoned = if return_route_open { queue.abandoned.as_ref() } else { None };
         if let Some(cause) = queue.cut.as_ref().or(queue.ended.as_ref()).or(abandoned) {
             return Offered::Gone(cause.clone());
         }
@@ -88,7 +90,8 @@ impl Pipe {
         Offered::Taken
     }
 
-    /// Queues a message, waiting for room.
+    /// Queues a message, waiting while the queue is full. Fails with the reason if the pipe is
+    /// closed.
     pub(super) async fn send(&self, mut message: Bytes) -> Result<(), String> {
         loop {
             let changed = self.changed.notified();
@@ -97,13 +100,14 @@ impl Pipe {
             match self.offer(message) {
                 Offered::Taken => return Ok(()),
                 Offered::Gone(cause) => return Err(cause),
-                Offered::Full(back) => message = back,
+                Offered::Full(returned) => message = returned,
             }
             changed.await;
         }
     }
 
-    /// The next message, once the route is open. Cancel safe.
+    /// Waits until the route is open and a message is queued, and returns that message. Fails with
+    /// the reason if the pipe is closed. Cancel safe.
     pub(super) async fn recv(&self) -> Result<Bytes, String> {
         loop {
             let changed = self.changed.notified();
@@ -116,13 +120,15 @@ impl Pipe {
         }
     }
 
+    /// Returns the next message, or the reason why the pipe is closed. Returns `None` if the
+    /// receiver has to wait.
     fn take(&self) -> Option<Result<Bytes, String>> {
-        let flows = self.network.flows(&self.from, &self.to);
+        let route_open = self.network.flows(&self.from, &self.to);
         let mut queue = self.queue.lock();
         if let Some(cause) = &queue.cut {
             return Some(Err(cause.clone()));
         }
-        if !flows {
+        if !route_open {
             return None;
         }
         let Some(message) = queue.messages.pop_front() else {
@@ -135,13 +141,13 @@ impl Pipe {
         Some(Ok(message))
     }
 
-    /// Ends it after what is queued.
+    /// Closes the pipe gracefully. The receiver still gets the queued messages.
     pub(super) fn end(&self, cause: &str) {
         self.queue.lock().ended.get_or_insert_with(|| cause.to_owned());
         self.ring();
     }
 
-    /// Ends it now; what is queued is lost.
+    /// Closes the pipe immediately and discards the queued messages.
     pub(super) fn cut(&self, cause: &str) {
         {
             let mut queue = self.queue.lock();
@@ -152,16 +158,18 @@ impl Pipe {
         self.ring();
     }
 
-    /// The receiver is gone.
+    /// Records that the receiver was dropped.
     pub(super) fn abandon(&self, cause: &str) {
         self.queue.lock().abandoned.get_or_insert_with(|| cause.to_owned());
         self.ring();
     }
 
-    /// Whether its sender knows that it carries nothing any more.
+    /// Returns whether the pipe is closed from the sender's point of view.
     pub(super) fn is_gone(&self) -> bool {
-        let hears = self.network.flows(&self.to, &self.from);
+        let return_route_open = self.network.flows(&self.to, &self.from);
         let queue = self.queue.lock();
-        queue.cut.is_some() || queue.ended.is_some() || (queue.abandoned.is_some() && hears)
+        queue.cut.is_some()
+            || queue.ended.is_some()
+            || (queue.abandoned.is_some() && return_route_open)
     }
 }

@@ -1,4 +1,4 @@
-//! One host's access to the network in memory.
+//! The transport through which one host uses the in-memory network.
 
 use super::pipe::{Offered, Pipe};
 use super::{BACKLOG_MAX, Endpoint, Fan, Shared, fits, named};
@@ -13,14 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Bytes under way in one direction of a link; the sender waits above it.
+/// The maximum number of bytes in transit in one direction of a link. Above it, the sender waits.
 const LINK_WINDOW_BYTES: usize = 256 * 1024;
 
-/// Bytes queued for one subscriber; above it the subscriber is cut off. The same as at the real
-/// ZMTP proxy.
+/// The maximum number of bytes queued for one subscriber. Above it, the subscriber is disconnected.
+/// The real ZMTP proxy has the same limit.
 const SUBSCRIBER_QUEUE_BYTES_MAX: usize = 4 * FANOUT_FRAME_BYTES_MAX;
 
-/// One host.
+/// The transport of one host on an in-memory network.
 #[derive(Clone)]
 pub struct MemoryTransport {
     network: Arc<Shared>,
@@ -32,7 +32,7 @@ impl MemoryTransport {
         Self { network, name }
     }
 
-    /// The host that an address means, seen from here.
+    /// Converts `address` to an endpoint. Loopback addresses refer to this host.
     fn resolve(&self, address: &Address) -> Endpoint {
         let host = match address.host() {
             "localhost" | "127.0.0.1" | "::1" => &self.name,
@@ -41,27 +41,31 @@ impl MemoryTransport {
         (host.to_owned(), address.port())
     }
 
-    /// The local endpoint that `bind` asks for, with a port of its own.
+    /// Returns the local endpoint for the address `bind`, and picks a free port if its port is 0.
+    ///
+    /// Fails if the address belongs to another host or is already in use.
     fn endpoint(&self, bind: &Address) -> Result<Endpoint, TransportError> {
-        let refuse =
+        let bind_error =
             |kind| TransportError::Address { address: bind.clone(), source: Error::from(kind) };
-        let any = matches!(bind.host(), "0.0.0.0" | "::" | "localhost" | "127.0.0.1" | "::1");
-        if !any && bind.host() != self.name {
-            return Err(refuse(ErrorKind::AddrNotAvailable));
+        let is_wildcard_or_loopback =
+            matches!(bind.host(), "0.0.0.0" | "::" | "localhost" | "127.0.0.1" | "::1");
+        if !is_wildcard_or_loopback && bind.host() != self.name {
+            return Err(bind_error(ErrorKind::AddrNotAvailable));
         }
 
         let mut state = self.network.state.lock();
         let port = if bind.port() == 0 { state.free_port(&self.name) } else { bind.port() };
         let endpoint = (self.name.clone(), port);
         if state.listeners.contains_key(&endpoint) || state.fans.contains_key(&endpoint) {
-            return Err(refuse(ErrorKind::AddrInUse));
+            return Err(bind_error(ErrorKind::AddrInUse));
         }
         Ok(endpoint)
     }
 
-    /// Waits until both routes to `endpoint` are open, as the handshake of a connection would.
+    /// Waits until traffic can flow to and from `endpoint`, as a TCP handshake would. Fails after
+    /// the handshake timeout.
     async fn reach(&self, endpoint: &Endpoint) -> Result<(), TransportError> {
-        let open = async {
+        let both_routes_open = async {
             loop {
                 let changed = self.network.changed.notified();
                 tokio::pin!(changed);
@@ -75,21 +79,25 @@ impl MemoryTransport {
             }
         };
 
-        let within = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
+        let timeout = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
         let timed_out =
             |_| TransportError::TimedOut { peer: named(endpoint), after_ms: HANDSHAKE_TIMEOUT_MS };
-        tokio::time::timeout(within, open).await.map_err(timed_out)
+        tokio::time::timeout(timeout, both_routes_open).await.map_err(timed_out)
     }
 
-    /// Both ends of a new connection.
+    /// Creates a connection to `endpoint` and returns its local end and its remote end.
     fn connect(&self, endpoint: &Endpoint) -> (Link, Link) {
-        let there = Pipe::new(self.network.clone(), &self.name, &endpoint.0, LINK_WINDOW_BYTES);
-        let back = Pipe::new(self.network.clone(), &endpoint.0, &self.name, LINK_WINDOW_BYTES);
-        (end(there.clone(), back.clone(), named(endpoint)), end(back, there, self.name.clone()))
+        let to_remote = Pipe::new(self.network.clone(), &self.name, &endpoint.0, LINK_WINDOW_BYTES);
+        let from_remote =
+            Pipe::new(self.network.clone(), &endpoint.0, &self.name, LINK_WINDOW_BYTES);
+        let local = link_from_pipes(to_remote.clone(), from_remote.clone(), named(endpoint));
+        let remote = link_from_pipes(from_remote, to_remote, self.name.clone());
+        (local, remote)
     }
 }
 
-/// One end of a connection. The connection ends when the last half of either end is dropped.
+/// One end of an in-memory connection, shared by its sender and its receiver. Dropping both of them
+/// closes the connection.
 struct End {
     outgoing: Arc<Pipe>,
     incoming: Arc<Pipe>,
@@ -109,8 +117,8 @@ impl End {
     }
 }
 
-/// Makes the two halves.
-fn end(outgoing: Arc<Pipe>, incoming: Arc<Pipe>, peer: String) -> Link {
+/// Builds a link that sends on `outgoing` and receives from `incoming`.
+fn link_from_pipes(outgoing: Arc<Pipe>, incoming: Arc<Pipe>, peer: String) -> Link {
     let end = Arc::new(End { outgoing, incoming, peer: peer.clone() });
     Link {
         sender: Box::new(MemorySender(end.clone())),
@@ -172,26 +180,30 @@ struct MemoryFanout {
 }
 
 impl MemoryFanout {
-    /// Changes this fan-out and gives the pipes that have to be cut, which happens after the lock
-    /// is free.
+    /// Removes closed subscribers from this fan-out and applies `change` to it. Then releases the
+    /// lock and resets the pipes that `change` returned, with `cause` as the reason.
     fn change(&self, change: impl FnOnce(&mut Fan) -> Vec<Arc<Pipe>>, cause: &str) {
-        let gone: Vec<_> = self.pipes().into_iter().filter(|pipe| pipe.is_gone()).collect();
-        let cut = {
+        let closed: Vec<_> = self.pipes().into_iter().filter(|pipe| pipe.is_gone()).collect();
+        let to_reset = {
             let mut state = self.network.state.lock();
-            let Some(fan) = state.fans.get_mut(&self.endpoint) else { return };
-            fan.subscribers.retain(|(_, pipe)| !gone.iter().any(|gone| Arc::ptr_eq(gone, pipe)));
-            change(fan)
+            let Some(fanout) = state.fans.get_mut(&self.endpoint) else { return };
+            fanout
+                .subscribers
+                .retain(|(_, pipe)| !closed.iter().any(|other| Arc::ptr_eq(other, pipe)));
+            change(fanout)
         };
 
-        for pipe in cut {
+        for pipe in to_reset {
             pipe.cut(cause);
         }
     }
 
+    /// Returns the pipes to all subscribers of this fan-out.
     fn pipes(&self) -> Vec<Arc<Pipe>> {
         let state = self.network.state.lock();
-        let fan = state.fans.get(&self.endpoint);
-        fan.map(|fan| fan.subscribers.iter().map(|(_, pipe)| pipe.clone()).collect())
+        let fanout = state.fans.get(&self.endpoint);
+        fanout
+            .map(|fanout| fanout.subscribers.iter().map(|(_, pipe)| pipe.clone()).collect())
             .unwrap_or_default()
     }
 }
@@ -208,8 +220,8 @@ impl Fanout for MemoryFanout {
 
     fn admit(&self, capability: Capability) {
         self.change(
-            |fan| {
-                fan.admitted.insert(capability);
+            |fanout| {
+                fanout.admitted.insert(capability);
                 Vec::new()
             },
             "",
@@ -218,13 +230,13 @@ impl Fanout for MemoryFanout {
 
     fn revoke(&self, capability: Capability) {
         self.change(
-            |fan| {
-                fan.admitted.remove(&capability);
-                let (cut, kept) =
-                    fan.subscribers.drain(..).partition(|(used, _)| *used == capability);
-                fan.subscribers = kept;
-                let cut: Vec<(Capability, Arc<Pipe>)> = cut;
-                cut.into_iter().map(|(_, pipe)| pipe).collect()
+            |fanout| {
+                fanout.admitted.remove(&capability);
+                let (revoked, remaining) =
+                    fanout.subscribers.drain(..).partition(|(used, _)| *used == capability);
+                fanout.subscribers = remaining;
+                let revoked: Vec<(Capability, Arc<Pipe>)> = revoked;
+                revoked.into_iter().map(|(_, pipe)| pipe).collect()
             },
             "its capability was revoked",
         );
@@ -303,12 +315,12 @@ impl Transport for MemoryTransport {
         let pipe =
             Pipe::new(self.network.clone(), &endpoint.0, &self.name, SUBSCRIBER_QUEUE_BYTES_MAX);
         let mut state = self.network.state.lock();
-        let fan = state.fans.get_mut(&endpoint).ok_or_else(|| closed("connection refused"))?;
-        if !fan.admitted.remove(&capability) {
+        let fanout = state.fans.get_mut(&endpoint).ok_or_else(|| closed("connection refused"))?;
+        if !fanout.admitted.remove(&capability) {
             return Err(closed("the capability is unknown or used"));
         }
 
-        fan.subscribers.push((capability, pipe.clone()));
+        fanout.subscribers.push((capability, pipe.clone()));
         drop(state);
         Ok(Box::new(MemorySubscription { pipe, peer: address.to_string() }))
     }

@@ -1,41 +1,44 @@
-//! ZMTP 3.0 framing (RFC 23/ZMTP), as much of it as the ZMTP proxy lets through. Pure.
+//! The subset of ZMTP 3.0 framing (RFC 23/ZMTP) that the ZMTP proxy accepts. This module does no
+//! I/O.
 //!
 //! ```text
-//!   greeting  FF · 8 padding · 7F · version 3.x · mechanism "NULL" in 20 · as-server · 31 filler     64 bytes
+//!   greeting  FF · 8 padding · 7F · version 3.x · mechanism "NULL" in 20 · as-server · 31 filler
+//!             (64 bytes in total)
 //!   READY     command frame: 05 "READY" · (name length 1 · name · value length 4 · value)*
 //!   frame     flags 1 (1 more, 2 long, 4 command) · length 1 or 8 · body
 //! ```
 //!
-//! **Invariants.** A length is compared with its limit before a single byte is reserved for it. A
-//! frame keeps its bytes as they came, so that it is passed on without being built again.
+//! A length is checked against its limit before any memory is reserved for it. A parsed frame keeps
+//! its original bytes, so it can be forwarded without being encoded again.
 //!
-//! **It refuses** every mechanism but NULL, ZMTP 2, reserved flags, commands with "more", and
-//! malformed properties. Heartbeats are answered where messages go both ways, although Saltern
-//! itself sends none.
+//! The parser rejects every security mechanism except NULL, ZMTP 2, reserved flags, commands with
+//! the "more" flag, and malformed properties. Saltern sends no heartbeats, but it replies to them
+//! on connections that carry messages in both directions.
 
 use bytes::{Buf, Bytes, BytesMut};
 use saltern_wire::cast;
 
-/// Length of a greeting, in bytes.
+/// The length of a ZMTP greeting, in bytes.
 pub(super) const GREETING_BYTES: usize = 64;
 
-/// Largest READY command, in bytes: a socket type, and room for what other implementations add.
+/// The maximum size of a READY command, in bytes. It fits a socket type plus the properties that
+/// other ZeroMQ implementations add.
 pub(super) const READY_BYTES_MAX: usize = 512;
 
-/// Longest context of a heartbeat, in bytes.
+/// The maximum length of the context that a heartbeat carries, in bytes.
 const HEARTBEAT_CONTEXT_BYTES_MAX: usize = 16;
 
-/// Flag: more frames of the same message follow.
+/// The frame flag which indicates that more frames of the same message follow.
 const MORE: u8 = 1;
-/// Flag: the length has 8 bytes.
+/// The frame flag which indicates that the length field has 8 bytes instead of 1.
 const LONG: u8 = 2;
-/// Flag: a command, not a message.
+/// The frame flag that marks a command, as opposed to a message.
 const COMMAND: u8 = 4;
 
-/// Why bytes are not what the ZMTP proxy lets through.
+/// The reason why the ZMTP proxy rejects the bytes that a peer sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The first 64 bytes are no greeting that is spoken here.
+    /// The first 64 bytes are not a supported ZMTP greeting.
     #[error("its greeting {0}")]
     Greeting(&'static str),
     /// A frame announces more bytes than are allowed at this point.
@@ -46,35 +49,35 @@ pub enum FrameError {
         /// The limit, in bytes.
         max: usize,
     },
-    /// Flags that mean nothing.
+    /// A frame has reserved flags or an invalid combination of flags.
     #[error("frame flags {0:#04x}")]
     Flags(u8),
     /// The READY command is malformed or missing.
     #[error("its READY command {0}")]
     Ready(&'static str),
-    /// The READY command names another socket type than belongs here.
+    /// The READY command names the wrong socket type for this connection.
     #[error("it is a {found:?} socket, {expected} belongs here")]
     SocketType {
-        /// What it said.
+        /// The socket type that the peer announced.
         found: String,
-        /// What belongs here.
+        /// The socket type that this connection requires.
         expected: &'static str,
     },
-    /// The READY command carries an identity. Identities are ours to give.
+    /// The READY command carries a peer identity. Peers may not choose their own identity.
     #[error("it asks for a peer identity")]
     Identity,
-    /// A command after the handshake: heartbeats and the like.
+    /// The peer sent a command, such as a heartbeat, where a message was expected.
     #[error("a command after the handshake")]
     Command,
-    /// A message of several frames. Ours have one.
+    /// The peer sent a message of several frames. Saltern's messages have exactly one.
     #[error("a message of several frames")]
     Multipart,
-    /// The subscription is not a capability.
+    /// A subscriber's first message does not contain a capability.
     #[error("a first message that is no capability")]
     Subscription,
 }
 
-/// Our greeting.
+/// Returns the greeting that this side sends: ZMTP 3.0 with the NULL mechanism.
 pub(super) fn greeting() -> [u8; GREETING_BYTES] {
     let mut bytes = [0; GREETING_BYTES];
     bytes[0] = 0xff;
@@ -84,7 +87,7 @@ pub(super) fn greeting() -> [u8; GREETING_BYTES] {
     bytes
 }
 
-/// Checks the other side's greeting.
+/// Checks that the peer's greeting announces ZMTP 3 or later with the NULL mechanism.
 pub(super) fn check_greeting(bytes: &[u8; GREETING_BYTES]) -> Result<(), FrameError> {
     if bytes[0] != 0xff || bytes[9] != 0x7f {
         return Err(FrameError::Greeting("is not one of ZMTP"));
@@ -98,10 +101,11 @@ pub(super) fn check_greeting(bytes: &[u8; GREETING_BYTES]) -> Result<(), FrameEr
     Ok(())
 }
 
-/// The READY command of a socket of type `socket`, as a whole frame.
-pub(super) fn ready(socket: &str, identity: &[u8]) -> Vec<u8> {
+/// Encodes the READY command frame for a socket of type `socket_type`. An empty `identity` is
+/// omitted.
+pub(super) fn ready(socket_type: &str, identity: &[u8]) -> Vec<u8> {
     let mut body = b"\x05READY".to_vec();
-    property(&mut body, "Socket-Type", socket.as_bytes());
+    property(&mut body, "Socket-Type", socket_type.as_bytes());
     if !identity.is_empty() {
         property(&mut body, "Identity", identity);
     }
@@ -111,7 +115,8 @@ pub(super) fn ready(socket: &str, identity: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// Appends one property. Names and values here are shorter than 128 bytes.
+/// Appends one property to the body of a READY command. All names and values that we send are
+/// shorter than 128 bytes.
 fn property(body: &mut Vec<u8>, name: &str, value: &[u8]) {
     body.push(cast::saturating::<u8>(name.len()));
     body.extend_from_slice(name.as_bytes());
@@ -119,7 +124,8 @@ fn property(body: &mut Vec<u8>, name: &str, value: &[u8]) {
     body.extend_from_slice(value);
 }
 
-/// Checks the other side's READY command: its socket type, and that it asks for no identity.
+/// Checks that `frame` is a well-formed READY command that announces the socket type `expected` and
+/// no peer identity.
 pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), FrameError> {
     if !frame.command {
         return Err(FrameError::Ready("is missing"));
@@ -127,51 +133,57 @@ pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), F
 
     let mut rest =
         frame.body().strip_prefix(b"\x05READY").ok_or(FrameError::Ready("has another name"))?;
-    let mut found = None;
+    let mut socket_type = None;
+
+    // Each property is a 1-byte name length, the name, a 4-byte value length and the value.
     while let Some((name_len, after)) = rest.split_first() {
-        let torn = FrameError::Ready("is torn");
-        let (name, after) = after.split_at_checked(usize::from(*name_len)).ok_or(torn.clone())?;
-        let (value_len, after) = after.split_first_chunk::<4>().ok_or(torn.clone())?;
+        let truncated = FrameError::Ready("is torn");
+        let (name, after) =
+            after.split_at_checked(usize::from(*name_len)).ok_or(truncated.clone())?;
+        let (value_len, after) = after.split_first_chunk::<4>().ok_or(truncated.clone())?;
         let value_len =
-            usize::try_from(u32::from_be_bytes(*value_len)).map_err(|_| torn.clone())?;
-        let (value, after) = after.split_at_checked(value_len).ok_or(torn)?;
+            usize::try_from(u32::from_be_bytes(*value_len)).map_err(|_| truncated.clone())?;
+        let (value, after) = after.split_at_checked(value_len).ok_or(truncated)?;
         rest = after;
+
         if name.eq_ignore_ascii_case(b"Identity") && !value.is_empty() {
             return Err(FrameError::Identity);
         }
         if name.eq_ignore_ascii_case(b"Socket-Type") {
-            found = Some(value);
+            socket_type = Some(value);
         }
     }
 
-    let found = found.ok_or(FrameError::Ready("names no socket type"))?;
-    if found != expected.as_bytes() {
-        let found = String::from_utf8_lossy(found).chars().take(20).collect();
-        return Err(FrameError::SocketType { found, expected });
+    let socket_type = socket_type.ok_or(FrameError::Ready("names no socket type"))?;
+    if socket_type != expected.as_bytes() {
+        let socket_type = String::from_utf8_lossy(socket_type).chars().take(20).collect();
+        return Err(FrameError::SocketType { found: socket_type, expected });
     }
 
     Ok(())
 }
 
-/// One frame, as it came.
+/// One ZMTP frame, with the bytes exactly as they were received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Frame {
-    /// Whether it is a command.
+    /// Whether the frame is a command, as opposed to a message.
     pub(super) command: bool,
     /// Whether more frames of the same message follow.
     pub(super) more: bool,
-    /// Header and body.
+    /// The frame's header and body.
     pub(super) raw: Bytes,
+    /// The length of the header at the start of `raw`, in bytes.
     header: usize,
 }
 
 impl Frame {
-    /// What it carries.
+    /// Returns the frame's payload, without the header.
     pub(super) fn body(&self) -> &[u8] {
         &self.raw[self.header..]
     }
 
-    /// Refuses everything but a message of one frame.
+    /// Returns this frame if it is a complete single-frame message. Fails if it is a command or
+    /// part of a multi-frame message.
     pub(super) fn whole_message(self) -> Result<Self, FrameError> {
         match (self.command, self.more) {
             (true, _) => Err(FrameError::Command),
@@ -181,20 +193,24 @@ impl Frame {
     }
 }
 
-/// Takes the first frame off `buffer`, `None` while it is not complete. Its body may have `max`
-/// bytes.
+/// Removes the first frame from `buffer` and returns it, or returns `None` if the frame is still
+/// incomplete.
+///
+/// Fails if the frame has invalid flags or announces a body of more than `max` bytes.
 pub(super) fn take_frame(buffer: &mut BytesMut, max: usize) -> Result<Option<Frame>, FrameError> {
-    let Some((header, body)) = header(buffer, max)? else { return Ok(None) };
-    if buffer.len() < header + body {
+    let Some((header_len, body_len)) = header(buffer, max)? else { return Ok(None) };
+    if buffer.len() < header_len + body_len {
         return Ok(None);
     }
+
     let flags = buffer[0];
-    let raw = buffer.split_to(header + body).freeze();
-    Ok(Some(Frame { command: flags & COMMAND != 0, more: flags & MORE != 0, raw, header }))
+    let raw = buffer.split_to(header_len + body_len).freeze();
+    let command = flags & COMMAND != 0;
+    Ok(Some(Frame { command, more: flags & MORE != 0, raw, header: header_len }))
 }
 
-/// Bytes that are missing until the first frame of `buffer` is complete, as far as its header
-/// tells.
+/// Returns how many more bytes are needed to complete the first frame in `buffer`. Returns 1 if the
+/// frame's header is incomplete or invalid.
 pub(super) fn missing(buffer: &BytesMut, max: usize) -> usize {
     match header(buffer, max) {
         Ok(Some((header, body))) => (header + body).saturating_sub(buffer.len()),
@@ -202,7 +218,10 @@ pub(super) fn missing(buffer: &BytesMut, max: usize) -> usize {
     }
 }
 
-/// Lengths of header and body of the first frame.
+/// Parses the header of the first frame in `buffer`. Returns the lengths of the header and of the
+/// body, or `None` if the header is incomplete.
+///
+/// Fails if the flags are invalid or the body is longer than `max` bytes.
 fn header(buffer: &BytesMut, max: usize) -> Result<Option<(usize, usize)>, FrameError> {
     let mut rest = &buffer[..];
     let Some(flags) = rest.first().copied() else { return Ok(None) };
@@ -211,7 +230,7 @@ fn header(buffer: &BytesMut, max: usize) -> Result<Option<(usize, usize)>, Frame
     }
 
     rest.advance(1);
-    let (header, len) = if flags & LONG != 0 {
+    let (header_len, len) = if flags & LONG != 0 {
         let Some(len) = rest.first_chunk::<8>() else { return Ok(None) };
         (9, u64::from_be_bytes(*len))
     } else {
@@ -220,27 +239,31 @@ fn header(buffer: &BytesMut, max: usize) -> Result<Option<(usize, usize)>, Frame
     };
 
     match usize::try_from(len) {
-        Ok(body) if body <= max => Ok(Some((header, body))),
+        Ok(body_len) if body_len <= max => Ok(Some((header_len, body_len))),
         Ok(_) | Err(_) => Err(FrameError::Large { len, max }),
     }
 }
 
-/// The answer to a heartbeat (RFC 37/ZMTP 3.1): `PING`, two bytes of a time to live, and a context
-/// that comes back. `None` for every other frame, and for a longer context than the 16 bytes that
-/// there may be.
+/// Returns the PONG reply if `frame` is a heartbeat (RFC 37/ZMTP 3.1).
+///
+/// A heartbeat is a `PING` command with a two-byte time to live and a context, which the reply
+/// echoes. Returns `None` for any other frame, and if the context exceeds the permitted 16 bytes.
 pub(super) fn pong(frame: &Frame) -> Option<Bytes> {
-    let context = frame.body().strip_prefix(b"\x04PING").filter(|_| frame.command)?.get(2..)?;
+    if !frame.command {
+        return None;
+    }
+    let context = frame.body().strip_prefix(b"\x04PING")?.get(2..)?;
     if context.len() > HEARTBEAT_CONTEXT_BYTES_MAX {
         return None;
     }
 
-    let mut answer = vec![COMMAND, cast::saturating::<u8>(5 + context.len())];
-    answer.extend_from_slice(b"\x04PONG");
-    answer.extend_from_slice(context);
-    Some(answer.into())
+    let mut reply = vec![COMMAND, cast::saturating::<u8>(5 + context.len())];
+    reply.extend_from_slice(b"\x04PONG");
+    reply.extend_from_slice(context);
+    Some(reply.into())
 }
 
-/// A message of one frame.
+/// Encodes `body` as a single-frame ZMTP message.
 pub(super) fn message(body: &[u8]) -> Bytes {
     let mut frame = Vec::with_capacity(9 + body.len());
     match u8::try_from(body.len()) {
@@ -255,17 +278,20 @@ pub(super) fn message(body: &[u8]) -> Bytes {
     frame.into()
 }
 
-/// The first frame of a message of several: a number.
-pub(super) fn number_frame(number: u64) -> Bytes {
+/// Encodes a connection's id as the first frame of a multi-frame message.
+pub(super) fn number_frame(connection_id: u64) -> Bytes {
     let mut frame = vec![MORE, 8];
-    frame.extend_from_slice(&number.to_be_bytes());
+    frame.extend_from_slice(&connection_id.to_be_bytes());
     frame.into()
 }
 
-/// A message of two frames, an empty one and one with `sign`, from the ZMTP proxy to the socket
-/// behind it. A peer cannot forge it, because the ZMTP proxy lets no multi-frame message through.
-pub(super) fn control(sign: u8) -> Bytes {
-    Bytes::copy_from_slice(&[MORE, 0, 0, 1, sign])
+/// Encodes a control message from the ZMTP proxy to the zeromq socket behind it: an empty frame,
+/// then a frame that contains `code`.
+///
+/// A peer cannot forge a control message, because the proxy rejects all multi-frame messages from
+/// peers.
+pub(super) fn control(code: u8) -> Bytes {
+    Bytes::copy_from_slice(&[MORE, 0, 0, 1, code])
 }
 
 #[cfg(test)]
@@ -273,6 +299,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    /// Parses as many frames from `bytes` as possible. Returns them with the error that stopped the
+    /// parser, if any.
     fn frames(bytes: &[u8], max: usize) -> (Vec<Frame>, Option<FrameError>) {
         let mut buffer = BytesMut::from(bytes);
         let mut frames = Vec::new();
@@ -288,10 +316,13 @@ mod tests {
     #[test]
     fn greetings_are_checked() {
         assert_eq!(check_greeting(&greeting()), Ok(()));
-        for (at, value) in [(0, 0), (9, 0), (10, 2), (12, b'P'), (16, b'X')] {
-            let mut bent = greeting();
-            bent[at] = value;
-            assert!(matches!(check_greeting(&bent), Err(FrameError::Greeting(_))), "byte {at}");
+        for (offset, value) in [(0, 0), (9, 0), (10, 2), (12, b'P'), (16, b'X')] {
+            let mut corrupted = greeting();
+            corrupted[offset] = value;
+            assert!(
+                matches!(check_greeting(&corrupted), Err(FrameError::Greeting(_))),
+                "byte {offset}"
+            );
         }
 
         let mut newer = greeting();
@@ -341,21 +372,21 @@ mod tests {
 
     #[test]
     fn a_heartbeat_is_answered_with_its_context() {
-        let answer = |bytes: &[u8]| pong(&frames(bytes, 100).0[0]);
+        let reply = |bytes: &[u8]| pong(&frames(bytes, 100).0[0]);
         assert_eq!(
-            answer(b"\x04\x09\x04PING\x00\x0aab").as_deref(),
+            reply(b"\x04\x09\x04PING\x00\x0aab").as_deref(),
             Some(b"\x04\x07\x04PONGab".as_slice())
         );
         assert_eq!(
-            answer(b"\x04\x07\x04PING\x00\x00").as_deref(),
+            reply(b"\x04\x07\x04PING\x00\x00").as_deref(),
             Some(b"\x04\x05\x04PONG".as_slice())
         );
-        assert_eq!(answer(b"\x04\x06\x04PING\x00"), None, "without its time to live");
-        assert_eq!(answer(&message(b"\x04PING\x00\x00")), None, "a message is none");
-        assert_eq!(answer(b"\x04\x05\x04PONG"), None);
+        assert_eq!(reply(b"\x04\x06\x04PING\x00"), None, "without its time to live");
+        assert_eq!(reply(&message(b"\x04PING\x00\x00")), None, "a message is none");
+        assert_eq!(reply(b"\x04\x05\x04PONG"), None);
 
         let long = [b"\x04\x18\x04PING\x00\x00".as_slice(), &[7; 17]].concat();
-        assert_eq!(answer(&long), None);
+        assert_eq!(reply(&long), None);
     }
 
     #[test]
@@ -370,16 +401,24 @@ mod tests {
 
     proptest! {
         #[test]
-        fn messages_come_out_as_they_went_in(bodies in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..600), 0..8)) {
+        fn messages_round_trip(
+            bodies in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..600), 0..8),
+        ) {
             let bytes: Vec<u8> = bodies.iter().flat_map(|body| message(body)).collect();
             let (frames, error) = frames(&bytes, 600);
             prop_assert_eq!(error, None);
-            prop_assert_eq!(frames.iter().map(|frame| frame.body().to_vec()).collect::<Vec<_>>(), bodies);
-            prop_assert_eq!(frames.iter().flat_map(|frame| frame.raw.to_vec()).collect::<Vec<_>>(), bytes);
+
+            let parsed: Vec<_> = frames.iter().map(|frame| frame.body().to_vec()).collect();
+            prop_assert_eq!(parsed, bodies);
+            let raw: Vec<_> = frames.iter().flat_map(|frame| frame.raw.to_vec()).collect();
+            prop_assert_eq!(raw, bytes);
         }
 
         #[test]
-        fn rubbish_never_panics_and_never_asks_for_more_than_a_frame(bytes in prop::collection::vec(any::<u8>(), 0..2000), max in 0usize..1000) {
+        fn random_bytes_never_panic_or_request_more_than_one_frame(
+            bytes in prop::collection::vec(any::<u8>(), 0..2000),
+            max in 0usize..1000,
+        ) {
             let (frames, _) = frames(&bytes, max);
             for frame in &frames {
                 prop_assert!(frame.body().len() <= max);
@@ -389,7 +428,10 @@ mod tests {
         }
 
         #[test]
-        fn how_the_bytes_are_cut_does_not_matter(body in prop::collection::vec(any::<u8>(), 0..600), cut in 0usize..600) {
+        fn a_frame_split_at_any_offset_is_parsed(
+            body in prop::collection::vec(any::<u8>(), 0..600),
+            cut in 0usize..600,
+        ) {
             let bytes = message(&body);
             let cut = cut.min(bytes.len());
             let mut buffer = BytesMut::from(&bytes[..cut]);

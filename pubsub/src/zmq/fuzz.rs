@@ -1,4 +1,5 @@
-//! Fuzz target: what a stranger may write to a port of the ZMTP proxy, from the first byte on.
+//! Fuzz target for the bytes that an unauthenticated peer could write to a port of the ZMTP proxy,
+//! starting with the greeting.
 
 use super::frame::{
     FrameError, GREETING_BYTES, READY_BYTES_MAX, check_greeting, check_ready, greeting, message,
@@ -7,10 +8,11 @@ use super::frame::{
 use bytes::{Buf, BytesMut};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// Largest body in this target; small, so that mutations reach it.
+/// The maximum size of a message body in this fuzz target. It is small so that mutations reach the
+/// limit.
 const BODY_BYTES_MAX: usize = 200;
 
-/// A connection up to its first fault: what came out of the bytes.
+/// Everything that was parsed from a connection's bytes, up to the first error.
 #[derive(Debug, Default, PartialEq)]
 struct Read {
     greeted: bool,
@@ -20,64 +22,68 @@ struct Read {
     fault: Option<FrameError>,
 }
 
-/// Takes what is complete in `buffer`.
-fn advance(read: &mut Read, buffer: &mut BytesMut) -> Result<(), FrameError> {
-    if !read.greeted {
+/// Parses and removes all complete items from `buffer`, and records them in `parsed`. The items are
+/// the greeting, then the READY command, then messages.
+fn advance(parsed: &mut Read, buffer: &mut BytesMut) -> Result<(), FrameError> {
+    if !parsed.greeted {
         let Some(bytes) = buffer.first_chunk::<GREETING_BYTES>() else { return Ok(()) };
         check_greeting(bytes)?;
         buffer.advance(GREETING_BYTES);
-        read.taken += GREETING_BYTES;
-        read.greeted = true;
+        parsed.taken += GREETING_BYTES;
+        parsed.greeted = true;
     }
 
     loop {
-        let max = if read.ready { BODY_BYTES_MAX } else { READY_BYTES_MAX };
-        let wanted = missing(buffer, max);
-        assert!(wanted <= max + 9, "{wanted} bytes are asked for");
+        let max = if parsed.ready { BODY_BYTES_MAX } else { READY_BYTES_MAX };
+        let needed = missing(buffer, max);
+        assert!(needed <= max + 9, "{needed} bytes are asked for");
 
         let Some(frame) = take_frame(buffer, max)? else { return Ok(()) };
         assert!(frame.body().len() <= max);
-        read.taken += frame.raw.len();
+        parsed.taken += frame.raw.len();
 
-        if read.ready {
+        // The first frame must be READY. Every later frame must be a message that round-trips.
+        if parsed.ready {
             let frame = frame.whole_message()?;
-            let again = take_frame(&mut BytesMut::from(&message(frame.body())[..]), max)?;
+            let reparsed = take_frame(&mut BytesMut::from(&message(frame.body())[..]), max)?;
             assert_eq!(
-                again.as_ref().map(|frame| frame.body()),
+                reparsed.as_ref().map(|frame| frame.body()),
                 Some(frame.body()),
                 "it goes out as it came in"
             );
-            read.messages.push(frame.body().to_vec());
+            parsed.messages.push(frame.body().to_vec());
         } else {
             check_ready(&frame, "DEALER")?;
-            read.ready = true;
+            parsed.ready = true;
         }
     }
 }
 
-/// Reads `pieces` as they come.
+/// Parses a connection whose bytes arrive in the given `pieces`.
 fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> Read {
-    let mut read = Read::default();
+    let mut parsed = Read::default();
     let mut buffer = BytesMut::new();
     for piece in pieces {
         buffer.extend_from_slice(piece);
-        if let Err(fault) = advance(&mut read, &mut buffer) {
-            read.fault = Some(fault);
+        if let Err(error) = advance(&mut parsed, &mut buffer) {
+            parsed.fault = Some(error);
             break;
         }
     }
-    read
+    parsed
 }
 
-/// The same bytes whole and in pieces of sizes that only the bytes decide.
+/// Checks that parsing `bytes` at once and in pieces gives the same result. The piece size is
+/// derived from the bytes, so a run is reproducible. Returns whether the input is a valid
+/// connection.
 fn zmtp(bytes: &[u8]) -> bool {
-    let whole = read(std::iter::once(bytes));
+    let at_once = read(std::iter::once(bytes));
     let mut hasher = DefaultHasher::new();
     bytes.hash(&mut hasher);
     let size = 1 + usize::try_from(hasher.finish() % 40).unwrap_or(0);
-    let pieces = read(bytes.chunks(size));
-    assert_eq!(pieces, whole, "in pieces of {size}");
-    whole.fault.is_none() && whole.ready
+    let in_pieces = read(bytes.chunks(size));
+    assert_eq!(in_pieces, at_once, "in pieces of {size}");
+    at_once.fault.is_none() && at_once.ready
 }
 
 #[test]
@@ -91,7 +97,7 @@ fn fuzz_zmtp() {
     let mut long = hello.clone();
     long.extend_from_slice(b"\x02\x00\x00\x00\x00\x00\x00\x00\x03abc");
 
-    // An empty identity is none, and names are compared without their case.
+    // An empty identity counts as no identity, and property names are case-insensitive.
     let named = [
         greeting().as_slice(),
         b"\x04\x29\x05READY\x0bSOCKET-TYPE\x00\x00\x00\x06DEALER\x08Identity\x00\x00\x00\x00",

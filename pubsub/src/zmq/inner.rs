@@ -1,5 +1,5 @@
-//! The private side: unix sockets in a directory of our own, on which the zeromq sockets are bound
-//! and to which only the ZMTP proxy connects.
+//! The private side of the ZMTP proxy. The zeromq sockets are bound to unix sockets in a directory
+//! that only this process uses, and only the proxy connects to them.
 
 use super::frame::READY_BYTES_MAX;
 use super::stream::{FrameReader, StreamError, shake_hands};
@@ -14,20 +14,21 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::net::UnixStream;
 
-/// A unix socket's path has 107 bytes at most; the directory leaves room for a number.
+/// The maximum length of the private directory's path, in bytes. A unix socket's path is limited to
+/// 107 bytes, and this leaves space for the socket's numeric file name.
 const DIR_BYTES_MAX: usize = 90;
 
-/// Where Linux keeps files in memory.
+/// The directory in which Linux keeps files in memory.
 const IN_MEMORY: &str = "/dev/shm";
 
-/// How every directory's name begins.
+/// The prefix of every private directory's name.
 const PREFIX: &str = "saltern-gate-";
 
-/// The file in a directory that its process holds locked for as long as it lives.
+/// The name of the file in a private directory that the owning process keeps locked while it runs.
 const LOCK: &str = "lock";
 
-/// The private directory of one transport. Removed when dropped; that of a process that was killed,
-/// by the next that starts.
+/// The directory that holds one transport's private unix sockets. It is removed on drop. If its
+/// process is killed, the next process that starts removes it.
 #[derive(Debug)]
 pub(super) struct PrivateDirectory {
     dir: tempfile::TempDir,
@@ -36,92 +37,109 @@ pub(super) struct PrivateDirectory {
 }
 
 impl PrivateDirectory {
-    /// Makes it, mode 0700: in memory where the system has a place for that; else in the place for
-    /// temporary files, or in `/tmp` where that has too long a name.
+    /// Creates a private directory with mode 0700, preferably in `/dev/shm`.
+    ///
+    /// Falls back to the system's temporary directory, or to `/tmp` if that directory's path is too
+    /// long. Fails if the fallback cannot be created either.
     pub(super) fn make() -> std::io::Result<Self> {
-        let mut place = std::env::temp_dir();
-        if place.as_os_str().len() + PREFIX.len() + "/123456".len() > DIR_BYTES_MAX {
-            place = PathBuf::from("/tmp");
+        let mut parent = std::env::temp_dir();
+        if parent.as_os_str().len() + PREFIX.len() + "/123456".len() > DIR_BYTES_MAX {
+            parent = PathBuf::from("/tmp");
         }
-        Self::make_in(Path::new(IN_MEMORY)).or_else(|_| Self::make_in(&place))
+        Self::make_in(Path::new(IN_MEMORY)).or_else(|_| Self::make_in(&parent))
     }
 
-    fn make_in(place: &Path) -> std::io::Result<Self> {
-        remove_stale(place);
+    /// Removes stale private directories from `parent`, then creates and locks a new one there.
+    fn make_in(parent: &Path) -> std::io::Result<Self> {
+        remove_stale(parent);
         loop {
-            let own = std::fs::Permissions::from_mode(0o700);
-            let dir = tempfile::Builder::new().prefix(PREFIX).permissions(own).tempdir_in(place)?;
+            let mode = std::fs::Permissions::from_mode(0o700);
+            let dir =
+                tempfile::Builder::new().prefix(PREFIX).permissions(mode).tempdir_in(parent)?;
             let path = dir.path().join(LOCK);
             let lock = File::create_new(&path)?;
             flock(&lock, FlockOperation::LockExclusive)?;
 
-            // Another process that cleaned up may have taken it for stale before it was locked.
+            // Another process may have removed the directory as stale before we locked it. In that
+            // case, try again.
             if path.exists() {
                 return Ok(Self { dir, _lock: lock, next: AtomicU64::new(0) });
             }
         }
     }
 
-    /// A new listening socket and its path.
+    /// Binds a new listening unix socket in this directory, and returns it with its path.
     pub(super) fn listen(&self) -> std::io::Result<(UnixListener, PathBuf)> {
         let path = self.dir.path().join(self.next.fetch_add(1, Relaxed).to_string());
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.bind(&SockAddr::unix(&path)?)?;
-        // The ZMTP proxy comes once.
+        // The ZMTP proxy connects only once, so a backlog of 1 is enough.
         socket.listen(1)?;
         socket.set_nonblocking(true)?;
         Ok((socket.into(), path))
     }
 }
 
-/// Removes the directories of processes that died without cleaning up: ours, and with a lock that
-/// no process holds. What cannot be removed is left; the next start tries again.
-fn remove_stale(place: &Path) {
-    let Ok(entries) = std::fs::read_dir(place) else { return };
-    for entry in
-        entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX))
-    {
-        let path = entry.path();
-        let own =
-            entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == getuid().as_raw());
-        let lock = own.then(|| File::open(path.join(LOCK)));
+/// Removes the private directories in `parent` that dead processes left behind. A directory is
+/// stale if it belongs to this user and no process holds its lock.
+///
+/// Errors are ignored, because the next start tries again.
+fn remove_stale(parent: &Path) {
+    let Ok(entries) = std::fs::read_dir(parent) else { return };
+    for entry in entries.flatten() {
+        if !entry.file_name().to_string_lossy().starts_with(PREFIX) {
+            continue;
+        }
+        let is_own_dir = entry
+            .metadata()
+            .is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == getuid().as_raw());
+        if !is_own_dir {
+            continue;
+        }
 
-        // A directory without a lock is just being made.
-        if let Some(Ok(lock)) = lock
+        // A directory without a lock file is still being created.
+        let path = entry.path();
+        if let Ok(lock) = File::open(path.join(LOCK))
             && flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok()
             && std::fs::remove_dir_all(&path).is_ok()
         {
-            tracing::info!(dir = %path.display(), "removed the private sockets of a process that is gone");
+            tracing::info!(
+                dir = %path.display(),
+                "removed the private sockets of a process that is gone"
+            );
         }
     }
 }
 
-/// Connects to the zeromq socket at `path` as a peer of type `ours` with `identity`. Gives the
-/// stream, and what was read ahead.
+/// Connects to the zeromq socket at `path` and performs the ZMTP handshake. This side announces
+/// `our_type` and `identity`, and expects the socket to be of `their_type`.
+///
+/// Returns the stream and any bytes that were read beyond the handshake.
 pub(super) async fn enter(
     path: &Path,
-    ours: &'static str,
+    our_type: &'static str,
     identity: &[u8],
-    theirs: &'static str,
+    their_type: &'static str,
 ) -> Result<(UnixStream, BytesMut), StreamError> {
-    // The crate's accept loop spins without end when it finds no descriptor: this one is freed for
-    // it.
+    // The zeromq crate's accept loop spins forever if no file descriptor is available. Hold one
+    // while connecting, and then free it for the accept.
     let spare = File::open("/dev/null")?;
     let stream = UnixStream::connect(path).await?;
     drop(spare);
     let mut reader = FrameReader::new(&stream, READY_BYTES_MAX);
-    shake_hands(&mut reader, ours, identity, theirs).await?;
-    let ahead = reader.into_buffer();
-    Ok((stream, ahead))
+    shake_hands(&mut reader, our_type, identity, their_type).await?;
+    let read_ahead = reader.into_buffer();
+    Ok((stream, read_ahead))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Makes a directory as a process that was killed leaves it: its lock is free.
-    fn stale(place: &Path, name: &str) -> PathBuf {
-        let path = place.join(name);
+    /// Creates a directory like one that a killed process leaves behind, with an unlocked lock
+    /// file.
+    fn stale(parent: &Path, name: &str) -> PathBuf {
+        let path = parent.join(name);
         std::fs::create_dir(&path).expect("new");
         drop(UnixListener::bind(path.join("0")).expect("a socket"));
         File::create(path.join(LOCK)).expect("a lock");
@@ -130,22 +148,23 @@ mod tests {
 
     #[test]
     fn what_a_killed_process_left_is_removed_and_what_is_in_use_is_not() {
-        let place = tempfile::tempdir().expect("a directory");
-        let dead = stale(place.path(), "saltern-gate-dead01");
-        let foreign = stale(place.path(), "another-program");
-        let used = stale(place.path(), "saltern-gate-used01");
+        let parent = tempfile::tempdir().expect("a directory");
+        let dead = stale(parent.path(), "saltern-gate-dead01");
+        let foreign = stale(parent.path(), "another-program");
+        let used = stale(parent.path(), "saltern-gate-used01");
         let held = File::open(used.join(LOCK)).expect("a lock");
         flock(&held, FlockOperation::LockExclusive).expect("free");
-        let new = place.path().join("saltern-gate-new001");
+        let new = parent.path().join("saltern-gate-new001");
         std::fs::create_dir(&new).expect("new");
-        remove_stale(place.path());
+
+        remove_stale(parent.path());
         assert_eq!(
             [&dead, &foreign, &used, &new].map(|path| path.exists()),
             [false, true, true, true]
         );
 
         drop(held);
-        remove_stale(place.path());
+        remove_stale(parent.path());
         assert!(!used.exists(), "its process is gone");
     }
 

@@ -1,18 +1,20 @@
-//! The connection limiter of one port: it bounds all connections, those of each source, and the
-//! unproven (unauthenticated) ones.
+//! The connection limiter of one port. It limits the total number of connections, the number and
+//! rate per source, and the number of unauthenticated connections.
 //!
 //! ```text
-//!   peer ─▶ rate of the source ─▶ all ─▶ of the source ─▶ unproven ─▶ Permit
-//!                                                           │ full: a connection that has had its time, or whose source
-//!                                                           ▼ holds more than the newcomer's, is displaced
+//!   peer ─▶ rate per source ─▶ count per source ─▶ total ─▶ unauthenticated ─▶ Permit
 //! ```
 //!
-//! A source is an IPv4 address, or the /64 network of an IPv6 one, whose owner has all of it.
+//! A source is an IPv4 address, or the /64 network of an IPv6 address, because one owner controls a
+//! whole /64.
 //!
-//! **Invariants.** A connection counts from the accept to its last byte, whatever becomes of it. A
-//! refusal costs one accepted socket and no memory. A flood from few sources does not keep the
-//! others out: among unproven connections, a newcomer displaces the oldest of the source that has
-//! the most.
+//! At either of the last two limits, a new connection can evict the oldest unauthenticated
+//! connection of the source that has the most of them. It does so if that source has more of them
+//! than its own source, or if the old connection's grace period is over. A flood from a few sources
+//! therefore cannot lock out the others.
+//!
+//! A connection counts from its accept until its last byte, however it ends. A refusal costs one
+//! accepted socket and no memory.
 
 use super::limits::ConnectionLimits;
 use super::violation::ViolationLog;
@@ -26,15 +28,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Time that a connection has to authenticate when others wait for its permit: a handshake takes
-/// milliseconds, and a few round trips around the earth fit.
+/// The time that a connection has to authenticate when other connections need its permit. A
+/// handshake takes milliseconds, and this also allows for a few round trips around the earth.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Sources that are remembered for their rate alone. Beyond it the idle ones are forgotten, and
-/// begin anew.
+/// The number of tracked sources at which those without open connections are forgotten. Their rate
+/// limit then starts afresh.
 const SOURCES_MAX: usize = 4096;
 
-/// What counts as one source: an IPv4 address, or the /64 network of an IPv6 one.
+/// Returns the source under which `address` is counted for limits: an IPv4 address itself, or the
+/// /64 network of an IPv6 address.
 pub fn source(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => address.into(),
@@ -42,23 +45,25 @@ pub fn source(address: IpAddr) -> IpAddr {
     }
 }
 
-/// One source's share of the connections.
+/// The open connections and the rate limit state of one source (an IPv4 address or IPv6 /64).
 #[derive(Default)]
 struct Source {
     all: usize,
-    /// Those that have proved nothing, in the order in which they came.
+    /// The unauthenticated connections, keyed by connection number, so the oldest comes first.
     unproven: BTreeMap<u64, Unproven>,
-    /// Connections that it may open at once, in thousandths, and when that was so.
+    /// The source's token bucket, in thousandths of a connection.
     tokens: u64,
+    /// The monotonic time at which the token bucket was last refilled.
     counted: Duration,
 }
 
+/// A connection that has not authenticated yet, and can therefore be evicted.
 struct Unproven {
     since: Duration,
     cut: CancellationToken,
 }
 
-/// How many are inside.
+/// The counts of open connections on one port, in total and per source.
 #[derive(Default)]
 struct Occupancy {
     all: usize,
@@ -67,7 +72,7 @@ struct Occupancy {
     sources: BTreeMap<IpAddr, Source>,
 }
 
-/// Limits the connections of one port.
+/// The limiter that decides which new connections one port admits.
 pub(super) struct ConnectionLimiter {
     limits: ConnectionLimits,
     pub(super) violation_log: ViolationLog,
@@ -91,7 +96,8 @@ impl ConnectionLimiter {
         })
     }
 
-    /// A permit for a connection from `address`, unless a limit is reached.
+    /// Returns a permit for a new connection from `address`. If a limit is reached, records the
+    /// refusal and returns `None`.
     pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<Permit> {
         self.enter_at(address, self.clock.monotonic())
     }
@@ -100,8 +106,14 @@ impl ConnectionLimiter {
         let counters = &self.violation_log.counters;
         let mut occupancy = self.occupancy.lock();
         let refused = match occupancy.admit(source(address), now, &self.limits) {
-            Ok((number, cut)) => {
-                return Some(Permit { limiter: self.clone(), address, number, cut, proven: false });
+            Ok((number, evicted)) => {
+                return Some(Permit {
+                    limiter: self.clone(),
+                    address,
+                    number,
+                    cut: evicted,
+                    proven: false,
+                });
             }
             Err(refused) => refused,
         };
@@ -119,6 +131,7 @@ impl ConnectionLimiter {
     }
 }
 
+/// The limit that caused a new connection to be refused.
 enum ConnectionLimitError {
     Rate,
     Full,
@@ -127,27 +140,38 @@ enum ConnectionLimitError {
 }
 
 impl Occupancy {
-    /// Counts a newcomer, or says what keeps it out.
+    /// Counts a new connection from the source `from`, evicting an unauthenticated connection if
+    /// necessary.
+    ///
+    /// Returns the connection's number and a token that is cancelled if it is evicted later. Fails
+    /// with the limit that prevents its admission.
     fn admit(
         &mut self,
         from: IpAddr,
         now: Duration,
         limits: &ConnectionLimits,
     ) -> Result<(u64, CancellationToken), ConnectionLimitError> {
+        // Bound the memory for sources by forgetting those without open connections.
         if !self.sources.contains_key(&from) && self.sources.len() >= SOURCES_MAX {
             self.sources.retain(|_, source| source.all > 0);
         }
 
-        let full = u64::from(limits.arrivals_per_address_burst) * 1000;
-        let known = self.sources.entry(from);
-        let source =
-            known.or_insert_with(|| Source { tokens: full, counted: now, ..Source::default() });
-        let elapsed = cast::millis(now.saturating_sub(source.counted));
-        if elapsed > 0 {
-            let earned = elapsed.saturating_mul(u64::from(limits.arrivals_per_address_per_second));
-            source.tokens = source.tokens.saturating_add(earned).min(full);
+        // Refill the source's token bucket. A connection costs 1000 millitokens.
+        let bucket_capacity = u64::from(limits.arrivals_per_address_burst) * 1000;
+        let entry = self.sources.entry(from);
+        let source = entry.or_insert_with(|| Source {
+            tokens: bucket_capacity,
+            counted: now,
+            ..Source::default()
+        });
+        let elapsed_ms = cast::millis(now.saturating_sub(source.counted));
+        if elapsed_ms > 0 {
+            let earned =
+                elapsed_ms.saturating_mul(u64::from(limits.arrivals_per_address_per_second));
+            source.tokens = source.tokens.saturating_add(earned).min(bucket_capacity);
             source.counted = now;
         }
+
         if source.tokens < 1000 {
             return Err(ConnectionLimitError::Rate);
         }
@@ -157,41 +181,46 @@ impl Occupancy {
             return Err(ConnectionLimitError::Source);
         }
 
-        let own = source.unproven.len();
+        let own_unauthenticated = source.unproven.len();
 
-        // An unproven connection is displaced at the overall limit too: for a moment there is one
-        // connection too many.
-        if self.all >= limits.connections_max && !self.displace(own, now) {
+        // At the total limit, too, an unauthenticated connection is evicted. Until it has closed,
+        // there is one connection too many.
+        if self.all >= limits.connections_max && !self.displace(own_unauthenticated, now) {
             return Err(ConnectionLimitError::Full);
         }
-        if self.unproven >= limits.unproven_max && !self.displace(own, now) {
+        if self.unproven >= limits.unproven_max && !self.displace(own_unauthenticated, now) {
             return Err(ConnectionLimitError::Unproven);
         }
         let Some(source) = self.sources.get_mut(&from) else {
             return Err(ConnectionLimitError::Unproven);
         };
 
+        // All limits are met. The new connection starts out unauthenticated.
         let number = self.next;
-        let cut = CancellationToken::new();
+        let evicted = CancellationToken::new();
         source.all += 1;
-        source.unproven.insert(number, Unproven { since: now, cut: cut.clone() });
+        source.unproven.insert(number, Unproven { since: now, cut: evicted.clone() });
         self.all += 1;
         self.unproven += 1;
         self.next += 1;
-        Ok((number, cut))
+        Ok((number, evicted))
     }
 
-    /// Cuts one that has proved nothing, to make room for a newcomer whose source has `own` of
-    /// them.
-    fn displace(&mut self, own: usize, now: Duration) -> bool {
-        let Some(most) = self.sources.values_mut().max_by_key(|source| source.unproven.len())
+    /// Tries to free a slot for a new connection whose source has `own_unauthenticated`
+    /// unauthenticated connections. Returns whether a connection was evicted.
+    ///
+    /// The candidate is the oldest unauthenticated connection of the source that has the most. It
+    /// is evicted if its source has more than the new connection's source, or if its grace period
+    /// is over.
+    fn displace(&mut self, own_unauthenticated: usize, now: Duration) -> bool {
+        let Some(busiest) = self.sources.values_mut().max_by_key(|source| source.unproven.len())
         else {
             return false;
         };
 
-        let more = most.unproven.len() > own;
-        let Some(oldest) = most.unproven.first_entry() else { return false };
-        if !more && now.saturating_sub(oldest.get().since) < PATIENCE {
+        let busiest_has_more = busiest.unproven.len() > own_unauthenticated;
+        let Some(oldest) = busiest.unproven.first_entry() else { return false };
+        if !busiest_has_more && now.saturating_sub(oldest.get().since) < PATIENCE {
             return false;
         }
 
@@ -200,14 +229,15 @@ impl Occupancy {
         true
     }
 
+    /// Stops counting connection `number` of the source `from` as unauthenticated, if it still is.
     fn prove(&mut self, from: IpAddr, number: u64) {
-        let unproven =
+        let removed =
             self.sources.get_mut(&from).and_then(|source| source.unproven.remove(&number));
-        self.unproven -= usize::from(unproven.is_some());
+        self.unproven -= usize::from(removed.is_some());
     }
 }
 
-/// One connection's permit from the limiter.
+/// The limiter's permission for one connection to stay open. Dropping it frees the slot.
 pub(super) struct Permit {
     limiter: Arc<ConnectionLimiter>,
     pub(super) address: IpAddr,
@@ -217,7 +247,8 @@ pub(super) struct Permit {
 }
 
 impl Permit {
-    /// It has proved something: who it is, or that it was invited.
+    /// Records that the peer has proved its identity or presented a valid capability. The
+    /// connection can no longer be evicted.
     pub(super) fn prove(&mut self) {
         if !self.proven {
             self.proven = true;
@@ -225,7 +256,8 @@ impl Permit {
         }
     }
 
-    /// Cancelled when it has to give way to others.
+    /// Returns a token that is cancelled when this connection is evicted to free a slot for
+    /// another.
     pub(super) fn cut(&self) -> CancellationToken {
         self.cut.clone()
     }
@@ -287,7 +319,10 @@ mod tests {
         assert_eq!(refused.map(|counter| counter.load(Relaxed)), [1, 1]);
 
         let violations = limiter.violation_log.violations.top();
-        assert!(violations.iter().any(|violation| (violation.address, violation.reason) == (NEAR, "refused_address")));
+        assert!(violations.iter().any(|violation| {
+            violation.address == NEAR && violation.reason == "refused_address"
+        }));
+
         drop((first, third));
         let occupancy = limiter.occupancy.lock();
         assert_eq!((occupancy.all, occupancy.unproven), (0, 0));
@@ -300,26 +335,28 @@ mod tests {
     fn a_flood_from_one_source_gives_way_to_others() {
         let limiter = limiter(ConnectionLimits { unproven_max: 4, ..limits() });
         let now = Duration::from_secs(100);
-        let occupancy: Vec<_> =
-            (0..4).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
+        let flood: Vec<_> = (0..4).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
         assert!(limiter.enter_at(NEAR, now).is_none(), "its source is at the limit");
 
+        // A connection from another source evicts the oldest connection of the flood.
         let mut far = limiter.enter_at(FAR, now).expect("another source");
-        let cut = |place: &Permit| place.cut().is_cancelled();
+        let evicted = |permit: &Permit| permit.cut().is_cancelled();
         assert_eq!(
-            occupancy.iter().map(cut).collect::<Vec<_>>(),
+            flood.iter().map(evicted).collect::<Vec<_>>(),
             [true, false, false, false],
             "the oldest"
         );
 
+        // Authenticating frees an unauthenticated slot.
         far.prove();
         assert!(!far.cut().is_cancelled());
         let _next = limiter.enter_at(NEAR, now).expect("a place is free again");
         assert!(limiter.enter_at(NEAR, now + PATIENCE / 2).is_none());
 
+        // After the grace period, a source can evict its own connections.
         let _later = limiter.enter_at(NEAR, now + PATIENCE).expect("they have had their time");
-        assert!(cut(&occupancy[1]) && !cut(&occupancy[2]));
-        drop(occupancy);
+        assert!(evicted(&flood[1]) && !evicted(&flood[2]));
+        drop(flood);
         assert_eq!(limiter.occupancy.lock().unproven, 2);
     }
 
@@ -327,30 +364,37 @@ mod tests {
     fn an_unproven_connection_is_displaced_at_the_overall_limit() {
         let limiter = limiter(ConnectionLimits { connections_max: 4, ..limits() });
         let now = Duration::from_secs(100);
-        let mut fleet = limiter.enter_at(FAR, now).expect("room");
-        fleet.prove();
-        let occupancy: Vec<_> =
-            (0..3).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
+        let mut authenticated = limiter.enter_at(FAR, now).expect("room");
+        authenticated.prove();
+        let flood: Vec<_> = (0..3).map(|_| limiter.enter_at(NEAR, now).expect("room")).collect();
         assert!(limiter.enter_at(NEAR, now).is_none(), "it cannot displace its own source");
 
         let _other = limiter.enter_at(FAR, now).expect("an unproven one is displaced");
-        assert!(occupancy[0].cut().is_cancelled() && !fleet.cut().is_cancelled());
+        assert!(flood[0].cut().is_cancelled() && !authenticated.cut().is_cancelled());
     }
 
     #[test]
     fn a_source_that_knocks_too_often_is_refused_until_it_rests() {
         let limiter = limiter(ConnectionLimits { arrivals_per_address_burst: 5, ..limits() });
         let now = Duration::from_secs(100);
-        let come =
+        let admitted_of_20 =
             |address, now| (0..20).filter(|_| limiter.enter_at(address, now).is_some()).count();
-        assert_eq!(come(NEAR, now), 5);
-        assert_eq!(come(FAR, now), 5, "each source for itself");
-        assert_eq!(come(NEAR, now + Duration::from_millis(300)), 3, "ten a second");
-        assert_eq!(come(NEAR, now + Duration::from_secs(60)), 5, "and never more than the burst");
+        assert_eq!(admitted_of_20(NEAR, now), 5);
+        assert_eq!(admitted_of_20(FAR, now), 5, "each source for itself");
+        assert_eq!(admitted_of_20(NEAR, now + Duration::from_millis(300)), 3, "ten a second");
+        assert_eq!(
+            admitted_of_20(NEAR, now + Duration::from_secs(60)),
+            5,
+            "and never more than the burst"
+        );
 
         let neighbours: [IpAddr; 2] =
             ["2001:db8::1", "2001:db8::ffff:2"].map(|text| text.parse().expect("valid"));
-        assert_eq!(neighbours.map(|address| come(address, now)), [5, 0], "a /64 is one source");
+        assert_eq!(
+            neighbours.map(|address| admitted_of_20(address, now)),
+            [5, 0],
+            "a /64 is one source"
+        );
     }
 
     #[test]

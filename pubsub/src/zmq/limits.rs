@@ -1,82 +1,92 @@
-//! What the ZMTP proxy lets through, and how much of it.
+//! The limits that the ZMTP proxy enforces on connections.
 
 use crate::congestion::Congestion;
 use saltern_wire::cast;
 use saltern_wire::limits::{FANOUT_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT_MS};
 use std::time::Duration;
 
-/// How long sent bytes may stay unacknowledged, in milliseconds: longer than any rerouting that a
-/// session should survive, shorter than the minute after which an operator would look.
+/// The time for which sent bytes may stay unacknowledged, in milliseconds. It is longer than any
+/// rerouting that a session should survive, and shorter than the minute after which an operator
+/// would investigate.
 pub(super) const UNACKNOWLEDGED_MS_MAX: u64 = 20_000;
 
-/// File descriptors of one minion at a master: the TCP sockets of its session and of its
-/// subscription. Behind the ZMTP proxy all of a port share one stream.
+/// The number of file descriptors that a master needs per minion: one TCP socket for the session
+/// and one for the subscription. Behind the ZMTP proxy, all connections of a port share one stream.
 pub(super) const DESCRIPTORS_PER_MINION: u64 = 2;
 
-/// File descriptors that are left for everything else in the process: databases, peers, operators.
+/// The number of file descriptors reserved for the rest of the process, such as databases, other
+/// masters and API clients.
 pub(super) const DESCRIPTORS_RESERVED: u64 = 2_000;
 
-/// What the ZMTP proxy lets through, per port. All are bounds against strangers as much as against
+/// The limits that the ZMTP proxy enforces on each port. They protect against both attacks and
 /// accidents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// Most connections at one time.
+    /// The maximum number of open connections.
     pub connections_max: usize,
-    /// Most connections from one source: an IPv4 address, or the /64 network of an IPv6 one.
-    /// Loopback is no exception: for a fleet on one host, or behind one address, set it to that
-    /// fleet's size.
+    /// The maximum number of open connections from one source, which is an IPv4 address or an IPv6
+    /// /64 network.
+    ///
+    /// Loopback is not exempt. For a fleet on one host, or behind one address, set this to the size
+    /// of that fleet.
     pub connections_per_address_max: usize,
-    /// New connections from one source, a second, once its burst is used up.
+    /// The number of new connections per second that one source may open after using up its burst.
     pub arrivals_per_address_per_second: u32,
-    /// New connections from one source at once.
+    /// The number of new connections that one source may open in a burst.
     pub arrivals_per_address_burst: u32,
-    /// Most connections that have not proved anything yet. Each holds some tens of KiB
-    /// at most.
+    /// The maximum number of connections that have not authenticated yet. Each uses at most a few
+    /// tens of KiB.
     pub unproven_max: usize,
-    /// Largest frame of a session's peer, in bytes, until it was sent a second message, which means
-    /// that its handshake was good: the messages of a handshake and the first one after it have
-    /// some hundred bytes. It bounds what strangers make a master keep.
+    /// The maximum size of a frame from an unauthenticated session peer, in bytes. It bounds the
+    /// memory that such peers can make a master hold.
+    ///
+    /// A peer counts as authenticated once the master sends it a second message, which only happens
+    /// after a successful handshake. The handshake messages and the first message after them have a
+    /// few hundred bytes.
     pub unproven_frame_bytes_max: usize,
-    /// How long a connection may take to greet, to make ready and to show its capability; also how
-    /// long a dial may take.
+    /// The time within which a peer must send its greeting, its READY command and, if it
+    /// subscribes, its capability. It also limits the duration of an outgoing dial.
     pub handshake_timeout: Duration,
-    /// How long a peer may take nothing of what is being written to it.
+    /// The time for which a write to a peer may be blocked before the peer is disconnected.
     pub stall_timeout: Duration,
-    /// Most bytes that wait for one subscriber; above it the subscriber is cut.
+    /// The maximum number of bytes queued for one subscriber. Above it, the subscriber is
+    /// disconnected.
     pub subscriber_queue_bytes_max: usize,
     /// The congestion control algorithm of every connection.
     pub congestion: Congestion,
 }
 
 impl ConnectionLimits {
-    /// Most unauthenticated connections: what a reconnecting fleet needs at one time, and some tens
-    /// of MiB. Any limit on handshakes behind the ZMTP proxy must allow this many, so that the ZMTP
-    /// proxy is what decides.
+    /// The upper bound on unauthenticated connections. It is enough for a fleet that reconnects all
+    /// at once, and costs a few tens of MiB.
+    ///
+    /// Any limit on handshakes behind the ZMTP proxy must allow this many, so that the proxy's
+    /// limit is the effective one.
     pub const UNPROVEN_MAX: usize = 4096;
 
-    /// Most connections that have not proved anything, of so many in all. They give way to others
-    /// when all are taken.
+    /// Returns the limit on unauthenticated connections for a port that allows `connections_max` in
+    /// total. When the port is full, those connections can be evicted for new ones.
     pub(super) fn unproven_of(connections_max: usize) -> usize {
         (connections_max / 4 * 3).clamp(1, Self::UNPROVEN_MAX)
     }
 }
 
 impl Default for ConnectionLimits {
-    /// As many connections as the process has descriptors for, shared between the two ports; one
-    /// address never takes all.
+    /// Allows as many connections as the process has file descriptors for, split between the two
+    /// ports. One address can never use all of them.
     fn default() -> Self {
         let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile)
             .current
             .unwrap_or(1 << 20);
 
-        // A small limit still serves a few.
+        // Use at least half of the descriptors, so that a small limit still serves a few minions.
         let usable = descriptors.saturating_sub(DESCRIPTORS_RESERVED).max(descriptors / 2);
         let connections_max = cast::saturating::<usize>(usable / DESCRIPTORS_PER_MINION);
         Self {
             connections_max,
             connections_per_address_max: connections_max / 4 * 3,
-            // A fleet of thousands that comes back at once fits: its handshakes take a core a
-            // second or two.
+            // This admits a fleet of thousands that reconnects at once. Its handshakes take one
+            // core a second or two.
             arrivals_per_address_per_second: 1000,
             arrivals_per_address_burst: 4096,
             unproven_max: Self::unproven_of(connections_max),
@@ -89,8 +99,12 @@ impl Default for ConnectionLimits {
     }
 }
 
-/// Raises this process's limit of open files to the most that the system allows, and gives it. For
-/// `main`, before anything is opened; [`ConnectionLimits::default`] goes by it.
+/// Raises this process's soft limit on open files to the hard limit, and returns the new limit.
+///
+/// Call it from `main` before anything is opened, because [`ConnectionLimits::default`] is derived
+/// from this limit.
+///
+/// Fails if the system rejects the `setrlimit` call.
 pub fn raise_descriptor_limit() -> std::io::Result<u64> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);

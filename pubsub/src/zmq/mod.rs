@@ -1,25 +1,32 @@
-//! ZeroMQ: the transport between real processes.
+//! The ZeroMQ transport, which connects real processes.
 //!
 //! ```text
 //!   minion                                              master
-//!   DEALER ─ unix ─ proxy ══ TCP 4506 ══ proxy ─ unix ─ ROUTER   dial, request; relay (one each), mux (one for all)
-//!   SUB    ─ unix ─ proxy ══ TCP 4505 ══ proxy ─ unix ─ PUB      subscribe, publish; subscriber_task (one each), pub_reader (one for all)
+//!   DEALER ─ unix ─ proxy ══ TCP 4506 ══ proxy ─ unix ─ ROUTER   sessions
+//!   SUB    ─ unix ─ proxy ══ TCP 4505 ══ proxy ─ unix ─ PUB      fan-out
 //! ```
 //!
-//! The zeromq crate is fast, and unfit to face a network: it believes lengths, keeps unbounded
-//! queues, spins on a lack of descriptors, and waits for ever. So its sockets are bound to private
-//! unix sockets only, and `proxy.rs` owns every TCP connection on both ends, speaks ZMTP with the
-//! outside itself, and passes on clean frames.
+//! The zeromq crate is fast, but it is not safe to expose to a network. It trusts the lengths that
+//! it reads, has unbounded queues, spins when file descriptors run out, and has no timeouts. Its
+//! sockets are therefore bound to private unix sockets only. On both ends, our own ZMTP proxy owns
+//! every TCP connection, speaks ZMTP (ZeroMQ's wire protocol) with the peer, and forwards only
+//! validated frames.
 //!
-//! `limiter.rs` limits connections, `violation.rs` records which peers were refused or cut,
-//! `stream.rs` and `frame.rs` are ZMTP.
+//! - Sessions: `dial.rs` is the minion's side and `listen.rs` the master's. Each connection has a
+//!   relay task (`relay.rs`), and all connections share a multiplexer (`mux.rs`).
+//! - Fan-out: `subscribe.rs` is the minion's side and `publish.rs` the master's. Each subscriber
+//!   has a task (`subscriber_task.rs`), and all subscribers share a reader (`pub_reader.rs`).
+//! - `proxy.rs` sets up TCP sockets, `limiter.rs` limits connections, and `violation.rs` records
+//!   which peers were refused or disconnected.
+//! - `stream.rs` and `frame.rs` implement ZMTP.
 //!
-//! **Invariants.** `zeromq` is named in this directory only. One TCP connection is one link or one
-//! subscription; nothing reconnects. Every queue between two ends is bounded in bytes. The fan-out
-//! runs on a thread of its own.
+//! Only this directory uses the `zeromq` crate. One TCP connection carries one link or one
+//! subscription, and this layer never reconnects. Every queue between two ends is bounded in bytes.
+//! The fan-out runs on its own thread.
 //!
-//! **Caveats.** One more copy of a session's bytes each way. A connection costs one descriptor,
-//! because all of a port, or of a minion, share one stream behind the ZMTP proxy.
+//! The proxy costs one extra copy of a session's bytes in each direction. A connection needs only
+//! one file descriptor, because all connections of a master's port, or of a minion, share one unix
+//! stream behind the proxy.
 
 mod dial;
 mod frame;
@@ -54,8 +61,8 @@ use shared::Sockets;
 use std::sync::Arc;
 use violation::ViolationLog;
 
-/// The transport over ZeroMQ. Cheap to clone; clones share their directory of private sockets and
-/// their counters.
+/// The transport over ZeroMQ. It is cheap to clone, and clones share their directory of private
+/// sockets and their counters.
 #[derive(Clone)]
 pub struct ZmqTransport {
     limits: ConnectionLimits,
@@ -65,8 +72,10 @@ pub struct ZmqTransport {
 }
 
 impl ZmqTransport {
-    /// A transport whose ZMTP proxy has `limits`. Fails if no private directory can be made in the
-    /// system's place for temporary files.
+    /// Creates a transport whose ZMTP proxy enforces `limits`.
+    ///
+    /// Fails if the directory for its private unix sockets cannot be created, either in `/dev/shm`
+    /// or in the system's temporary directory.
     pub fn new(limits: ConnectionLimits) -> std::io::Result<Self> {
         limits.congestion.probe();
         let dir = Arc::new(PrivateDirectory::make()?);
@@ -74,13 +83,13 @@ impl ZmqTransport {
         Ok(Self { limits, violation_log: ViolationLog::default(), dir, sockets })
     }
 
-    /// What the ZMTP proxy did, by reason.
+    /// Returns the ZMTP proxy's counters of accepted, refused and closed connections, by reason.
     pub fn counters(&self) -> Arc<ProxyCounters> {
         self.violation_log.counters.clone()
     }
 
-    /// Who was refused or cut, and why. On a minion: which masters' addresses behaved like no
-    /// master.
+    /// Returns the record of peers that were refused or disconnected, with the reasons. On a
+    /// minion, it lists the master addresses whose peer did not behave like a master.
     pub fn violations(&self) -> Arc<Violations> {
         self.violation_log.violations.clone()
     }

@@ -1,19 +1,21 @@
-//! The multiplexer between the ZMTP proxy and a zeromq socket: one unix stream for all connections.
+//! The multiplexer ("mux") between the ZMTP proxy and a zeromq socket. It carries all connections
+//! over one unix stream.
 //!
 //! ```text
 //!   relay ─▶ ┐                                ┌─▶ link
-//!   relay ─▶ ├─ number · message ─▶ unix ─────┤ ROUTER, DEALER or SUB
-//!   relay ◀─ ┴─ number · message ◀─ unix ─────┴─◀ link
+//!   relay ─▶ ├─── id · message ───▶ unix ─────┤ ROUTER, DEALER or SUB
+//!   relay ◀─ ┴─── id · message ◀─── unix ─────┴─◀ link
 //! ```
 //!
-//! A stream per connection would cost two descriptors and a socket peer each, and messages could
-//! not be batched. Here a frame with the connection's number precedes every message, in both
-//! directions. The socket sees one peer; only the ZMTP proxy tracks connections.
+//! A separate stream for each connection would cost two file descriptors and a socket peer, and
+//! messages could not be batched. Instead, every message in either direction is preceded by a frame
+//! with its connection's id. The zeromq socket sees a single peer, and only the proxy tracks
+//! connections.
 //!
-//! **Invariants.** Messages of one connection keep their order. What waits here is bounded by the
-//! windows of the sessions ([`super::relay`]), each for itself. A slow session holds up no other:
-//! both ends of the stream are always read, into queues that their session's window bounds. A mux
-//! that breaks ends every session on it.
+//! The messages of one connection keep their order. Each session's flow-control window
+//! ([`super::relay`]) bounds the data that is queued here for it. Both ends of the stream are
+//! always read into these queues, so a slow session does not delay the others. If the mux fails,
+//! every session on it ends.
 
 use super::frame::{FrameError, number_frame};
 use super::stream::{FrameReader, StreamError, write_some};
@@ -26,29 +28,36 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// A connection's number. None is used twice.
+/// The id of a connection on a multiplexer. Ids are never reused.
 pub(super) type Number = u64;
 
-/// Messages that one look takes from the queue.
+/// The maximum number of queued messages that are written to the stream as one batch.
 const MESSAGES_AT_ONCE: usize = 64;
 
-/// Shorter messages are copied: each would keep the whole buffer that it was read into.
+/// The size in bytes below which a message is copied out of the read buffer. Otherwise a small
+/// message would keep the entire buffer allocated.
 const MESSAGE_COPIED_BYTES: usize = 2048;
 
-/// A message to a connection: the frame as it goes out, and how many bytes its body has.
+/// A message on its way to a TCP connection: the encoded frame, and the length of its body in
+/// bytes.
 pub(super) type Outgoing = (Bytes, usize);
 
-/// The ZMTP proxy's end. Cheap to clone.
+/// The ZMTP proxy's handle to the multiplexed stream that leads to a zeromq socket. It is cheap to
+/// clone.
 #[derive(Clone)]
 pub(super) struct Mux(Arc<Shared>);
 
+/// The state that a multiplexer's handles share with its background task.
 struct Shared {
+    /// The messages from all connections that wait to be written to the zeromq socket.
     queue: mpsc::UnboundedSender<(Number, Bytes)>,
+    /// The queues for messages from the zeromq socket, by connection.
     channels: Mutex<BTreeMap<Number, mpsc::UnboundedSender<Outgoing>>>,
     over: CancellationToken,
 }
 
-/// Says that it is over, also if the future that carries is dropped with its runtime.
+/// A guard that marks the multiplexer as closed when its task ends, even if the task is dropped
+/// with its runtime.
 struct Carried(Arc<Shared>);
 
 impl Drop for Carried {
@@ -59,49 +68,53 @@ impl Drop for Carried {
 }
 
 impl Mux {
-    /// Takes over a connection to the socket behind, and what was read ahead of it. A task carries
-    /// messages until the socket is gone.
-    pub(super) fn new(stream: UnixStream, ahead: BytesMut) -> Self {
-        let (queue, waiting) = mpsc::unbounded_channel();
+    /// Spawns a task that multiplexes messages over `stream` until the zeromq socket at its other
+    /// end closes. `read_ahead` holds the bytes that were already read from `stream`.
+    pub(super) fn new(stream: UnixStream, read_ahead: BytesMut) -> Self {
+        let (queue, queued) = mpsc::unbounded_channel();
         let shared =
             Arc::new(Shared { queue, channels: Mutex::default(), over: CancellationToken::new() });
-        let carried = Carried(shared.clone());
+        let close_guard = Carried(shared.clone());
         tokio::spawn(async move {
             let reason = tokio::select! {
-                reason = inward(&stream, waiting) => reason,
-                reason = outward(FrameReader::resume(&stream, ahead, NOISE_MESSAGE_BYTES_MAX).greedy(), &carried.0) => reason,
+                reason = inward(&stream, queued) => reason,
+                reason = outward(
+                    FrameReader::resume(&stream, read_ahead, NOISE_MESSAGE_BYTES_MAX).greedy(),
+                    &close_guard.0,
+                ) => reason,
             };
             tracing::debug!(%reason, "the stream to a zeromq socket ended");
         });
         Self(shared)
     }
 
-    /// Cancelled when nothing is carried any more.
+    /// Returns a token that is cancelled when the multiplexer has closed.
     pub(super) fn over(&self) -> &CancellationToken {
         &self.0.over
     }
 
-    /// A channel for the connection `number`, until it is dropped.
-    pub(super) fn channel(&self, number: Number) -> MuxChannel {
-        let (tell, messages) = mpsc::unbounded_channel();
+    /// Opens a two-way channel to the zeromq socket for one connection. Dropping the channel
+    /// unregisters the connection.
+    pub(super) fn channel(&self, connection_id: Number) -> MuxChannel {
+        let (sender, messages) = mpsc::unbounded_channel();
         let mut channels = self.0.channels.lock();
 
-        // One that comes after the end is over at once.
+        // If the mux has already closed, the sender is dropped, which closes the new channel.
         if !self.0.over.is_cancelled() {
-            channels.insert(number, tell);
+            channels.insert(connection_id, sender);
         }
 
         drop(channels);
-        MuxChannel { mux: self.clone(), number, messages }
+        MuxChannel { mux: self.clone(), number: connection_id, messages }
     }
 
-    /// A sender for the connection `number`, to which the socket behind says nothing.
-    pub(super) fn sender(&self, number: Number) -> MuxSender<'_> {
-        MuxSender { mux: self, number }
+    /// Returns a send-only handle for a connection that expects no messages from the zeromq socket.
+    pub(super) fn sender(&self, connection_id: Number) -> MuxSender<'_> {
+        MuxSender { mux: self, number: connection_id }
     }
 }
 
-/// One connection's part of a mux.
+/// One connection's two-way channel to the zeromq socket, through the multiplexer.
 pub(super) struct MuxChannel {
     mux: Mux,
     number: Number,
@@ -109,7 +122,8 @@ pub(super) struct MuxChannel {
 }
 
 impl MuxChannel {
-    /// Both ways, for two who use them at one time.
+    /// Splits the channel into its sending and receiving halves, so that both can be used
+    /// concurrently.
     pub(super) fn split(&mut self) -> (MuxSender<'_>, &mut mpsc::UnboundedReceiver<Outgoing>) {
         (self.mux.sender(self.number), &mut self.messages)
     }
@@ -121,7 +135,7 @@ impl Drop for MuxChannel {
     }
 }
 
-/// The way to the socket behind.
+/// A handle through which one connection sends messages to the zeromq socket behind the ZMTP proxy.
 #[derive(Clone, Copy)]
 pub(super) struct MuxSender<'a> {
     mux: &'a Mux,
@@ -129,24 +143,26 @@ pub(super) struct MuxSender<'a> {
 }
 
 impl MuxSender<'_> {
-    /// Queues `message`, which is a frame or several.
+    /// Queues `message`, which consists of one or more encoded frames. Fails if the multiplexer has
+    /// closed.
     pub(super) fn send(&self, message: Bytes) -> Result<(), StreamError> {
-        let is_over = self.mux.0.over.is_cancelled();
+        let is_closed = self.mux.0.over.is_cancelled();
         let sent = self.mux.0.queue.send((self.number, message));
-        if is_over || sent.is_err() { Err(StreamError::Closed) } else { Ok(()) }
+        if is_closed || sent.is_err() { Err(StreamError::Closed) } else { Ok(()) }
     }
 }
 
-/// Writes what connections say, each message behind its number.
+/// Writes the queued messages of all connections to the zeromq socket, each preceded by its
+/// connection's id. Returns the error that ends the loop.
 async fn inward(
     stream: &UnixStream,
-    mut waiting: mpsc::UnboundedReceiver<(Number, Bytes)>,
+    mut queued: mpsc::UnboundedReceiver<(Number, Bytes)>,
 ) -> StreamError {
     let mut messages = Vec::with_capacity(MESSAGES_AT_ONCE);
     let mut pieces = VecDeque::new();
-    while waiting.recv_many(&mut messages, MESSAGES_AT_ONCE).await > 0 {
-        for (number, message) in messages.drain(..) {
-            pieces.push_back(number_frame(number));
+    while queued.recv_many(&mut messages, MESSAGES_AT_ONCE).await > 0 {
+        for (connection_id, message) in messages.drain(..) {
+            pieces.push_back(number_frame(connection_id));
             pieces.push_back(message);
         }
 
@@ -160,36 +176,39 @@ async fn inward(
     StreamError::Closed
 }
 
-/// Reads what the socket says, and hands it to whom it is for.
+/// Reads messages from the zeromq socket and passes each to its connection's channel. Returns the
+/// error that ends the loop.
 async fn outward(mut reader: FrameReader<'_, UnixStream>, shared: &Shared) -> StreamError {
     loop {
-        let (number, message) = match addressed(&mut reader).await {
+        let (connection_id, message) = match addressed(&mut reader).await {
             Ok(addressed) => addressed,
             Err(error) => return error,
         };
 
         // Messages for a connection that has ended are dropped.
-        if let Some(channel) = shared.channels.lock().get(&number) {
+        if let Some(channel) = shared.channels.lock().get(&connection_id) {
             let _ = channel.send(message);
         }
     }
 }
 
+/// Reads one message from the zeromq socket, together with the connection id that precedes it.
 async fn addressed(
     reader: &mut FrameReader<'_, UnixStream>,
 ) -> Result<(Number, Outgoing), StreamError> {
-    let front = reader.next().await?;
-    let number =
-        front.body().try_into().map(u64::from_be_bytes).map_err(|_| FrameError::Multipart)?;
-    if !front.more {
+    let id_frame = reader.next().await?;
+    let connection_id =
+        id_frame.body().try_into().map(u64::from_be_bytes).map_err(|_| FrameError::Multipart)?;
+    if !id_frame.more {
         return Err(FrameError::Multipart.into());
     }
 
     let message = reader.next().await?.whole_message()?;
-    Ok((number, (own(&message.raw), message.body().len())))
+    Ok((connection_id, (own(&message.raw), message.body().len())))
 }
 
-/// `message` for a receiver that may keep it for a while, detached from the shared read buffer.
+/// Returns `message` in a form that is cheap to retain. A short message is copied, so that it does
+/// not keep the shared read buffer allocated.
 pub(super) fn own(message: &Bytes) -> Bytes {
     if message.len() < MESSAGE_COPIED_BYTES {
         Bytes::copy_from_slice(message)

@@ -1,14 +1,14 @@
-//! The ZMTP proxy's TCP: how ports are opened, connections accepted and made, and how their sockets
-//! are set up.
+//! The TCP side of the ZMTP proxy: binding ports, accepting and opening connections, and setting
+//! socket options.
 //!
 //! ```text
 //!   TCP ── limiter ── greet, READY ── [capability] ── relay ── private unix socket ── zeromq
 //! ```
 //!
-//! The zeromq crate believes lengths it reads, keeps unbounded queues and has no time-outs; nothing
-//! reaches it that did not pass here.
+//! The zeromq crate trusts the lengths that it reads, has unbounded queues and has no timeouts. All
+//! data therefore passes through the proxy before it reaches that crate.
 //!
-//! **Invariants.** Running out of file descriptors slows accepting down and ends nothing.
+//! Running out of file descriptors only slows down accepting. It closes no port and no connection.
 
 use super::limiter::{ConnectionLimiter, Permit};
 use super::limits::{ConnectionLimits, UNACKNOWLEDGED_MS_MAX};
@@ -23,31 +23,37 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-/// Connections that wait to be accepted: a fleet that comes back within a second fits.
+/// The listen backlog of each port. It is large enough for a fleet that reconnects within one
+/// second.
 pub(super) const BACKLOG: i32 = 4096;
 
-/// How long accepting rests when the system has no descriptor or memory for another connection.
+/// The pause in accepting after the system ran out of file descriptors or memory for a new
+/// connection.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
 
-/// Most unsent bytes of a session in the kernel: four seconds at 128 kbit/s.
+/// The maximum number of unsent bytes that the kernel buffers for a session. They take four seconds
+/// to send at 128 kbit/s.
 const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 
-/// Binds a port. The error is at once what the system says.
+/// Binds a TCP port. Returns the listener and its address, which contains the actual port if port 0
+/// was requested.
+///
+/// Fails with the system's error, without retrying, if the address cannot be resolved or bound.
 pub(super) async fn bind(
     address: &Address,
 ) -> Result<(std::net::TcpListener, Address), TransportError> {
-    let refuse = |source| TransportError::Address { address: address.clone(), source };
+    let address_error = |source| TransportError::Address { address: address.clone(), source };
     let mut candidates =
-        tokio::net::lookup_host((address.host(), address.port())).await.map_err(refuse)?;
+        tokio::net::lookup_host((address.host(), address.port())).await.map_err(address_error)?;
     let Some(socket_address) = candidates.next() else {
-        return Err(refuse(std::io::Error::new(
+        return Err(address_error(std::io::Error::new(
             std::io::ErrorKind::NotFound,
             "the name has no address",
         )));
     };
 
-    let listener = bind_socket(socket_address).map_err(refuse)?;
-    let port = listener.local_addr().map_err(refuse)?.port();
+    let listener = bind_socket(socket_address).map_err(address_error)?;
+    let port = listener.local_addr().map_err(address_error)?.port();
     Ok((listener, Address::new(address.host(), port)))
 }
 
@@ -60,7 +66,8 @@ fn bind_socket(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Accepts connections until `closing`, and hands each with its permit to `serve`.
+/// Accepts connections until `closing` is cancelled. Passes each connection that `limiter` admits
+/// to `serve`, together with its permit.
 pub(super) async fn accept(
     listener: TcpListener,
     limiter: Arc<ConnectionLimiter>,
@@ -76,8 +83,8 @@ pub(super) async fn accept(
         match accepted {
             Ok((stream, address)) => {
                 count(&limiter.violation_log.counters.accepted);
-                if let Some(place) = limiter.enter(address.ip()) {
-                    serve(stream, address, place);
+                if let Some(permit) = limiter.enter(address.ip()) {
+                    serve(stream, address, permit);
                 }
             }
             Err(error) if is_of_one_connection(&error) => {
@@ -85,27 +92,32 @@ pub(super) async fn accept(
             }
             Err(error) => {
                 count(&limiter.violation_log.counters.accept_failed);
-                tracing::warn!(%error, "accepting connections is paused for {} ms", ACCEPT_REST.as_millis());
+                tracing::warn!(
+                    %error,
+                    "accepting connections is paused for {} ms",
+                    ACCEPT_REST.as_millis()
+                );
                 tokio::time::sleep(ACCEPT_REST).await;
             }
         }
     }
 }
 
-/// Whether the fault is that connection's alone.
+/// Returns whether an accept error affects only the one connection, so that accepting can continue
+/// without a pause.
 fn is_of_one_connection(error: &std::io::Error) -> bool {
     use std::io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted)
 }
 
-/// Closes a listening port at once, also while its accept loop still runs.
+/// Closes a listening port immediately, even if its accept loop is still running.
 pub(super) fn close_port(listener: &std::net::TcpListener) {
-    // It fails only for a socket that does not listen any more.
+    // This fails only if the socket has already stopped listening.
     let _ = SockRef::from(listener).shutdown(std::net::Shutdown::Both);
 }
 
-/// Sets up a connection: its congestion control, no delay, and a silent or unreachable peer is
-/// noticed by the system.
+/// Sets the socket options of a connection: the congestion control algorithm, `TCP_NODELAY`, and
+/// the keepalive and timeout with which the kernel detects a dead or unreachable peer.
 pub(super) fn tune(stream: &TcpStream, congestion: &Congestion) -> std::io::Result<()> {
     congestion.select(stream);
     let keepalive = TcpKeepalive::new()
@@ -127,76 +139,85 @@ pub(super) fn limit_unsent(stream: &TcpStream) -> std::io::Result<()> {
     SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)
 }
 
-/// Connects to `address`, whose name is looked up anew each time. Each of its addresses gets an
-/// equal part of the handshake's time.
+/// Resolves `address` and connects to the first of its IP addresses that accepts. Each attempt gets
+/// an equal share of the handshake timeout. The name is resolved again on every call.
+///
+/// Fails if the name cannot be resolved, or with the error of the last attempt.
 pub(super) async fn connect(
     address: &Address,
     limits: &ConnectionLimits,
 ) -> Result<TcpStream, TransportError> {
-    let within = limits.handshake_timeout;
+    let timeout = limits.handshake_timeout;
     let peer = address.to_string();
-    let after_ms = cast::millis(within);
+    let after_ms = cast::millis(timeout);
     let timed_out = || TransportError::TimedOut { peer: peer.clone(), after_ms };
-    let found =
-        tokio::time::timeout(within, tokio::net::lookup_host((address.host(), address.port())))
-            .await;
-    let found = found.map_err(|_| timed_out())?;
-    let refuse = |source| TransportError::Address { address: address.clone(), source };
 
-    let candidates: Vec<_> = found.map_err(refuse)?.collect();
-    let share = within / cast::saturating::<u32>(candidates.len().max(1));
-    let mut failure =
-        refuse(std::io::Error::new(std::io::ErrorKind::NotFound, "the name has no address"));
+    // Resolve the host name.
+    let resolved =
+        tokio::time::timeout(timeout, tokio::net::lookup_host((address.host(), address.port())))
+            .await;
+    let resolved = resolved.map_err(|_| timed_out())?;
+    let address_error = |source| TransportError::Address { address: address.clone(), source };
+
+    // Try each address in turn, and remember the most recent error.
+    let candidates: Vec<_> = resolved.map_err(address_error)?.collect();
+    let attempt_timeout = timeout / cast::saturating::<u32>(candidates.len().max(1));
+    let mut last_error =
+        address_error(std::io::Error::new(std::io::ErrorKind::NotFound, "the name has no address"));
     for candidate in candidates {
-        failure = match tokio::time::timeout(share, TcpStream::connect(candidate)).await {
-            Ok(Ok(stream)) => match tune(&stream, &limits.congestion) {
-                Ok(()) => return Ok(stream),
-                Err(error) => {
+        last_error =
+            match tokio::time::timeout(attempt_timeout, TcpStream::connect(candidate)).await {
+                Ok(Ok(stream)) => match tune(&stream, &limits.congestion) {
+                    Ok(()) => return Ok(stream),
+                    Err(error) => {
+                        TransportError::Closed { peer: peer.clone(), cause: error.to_string() }
+                    }
+                },
+                Ok(Err(error)) => {
                     TransportError::Closed { peer: peer.clone(), cause: error.to_string() }
                 }
-            },
-            Ok(Err(error)) => {
-                TransportError::Closed { peer: peer.clone(), cause: error.to_string() }
-            }
-            Err(_) => timed_out(),
-        };
+                Err(_) => timed_out(),
+            };
     }
 
-    Err(failure)
+    Err(last_error)
 }
 
-/// The address that a dial reached, for the violation log if it then times out.
+/// The socket address to which a dial connected, once it has. If the dial then times out, the
+/// violation log needs this address.
 #[derive(Default)]
 pub(super) struct Called(OnceLock<SocketAddr>);
 
 impl Called {
-    /// Notes the other end of `stream`.
+    /// Records and returns the peer address of `stream`. Fails if the connection is already closed.
     pub(super) fn reached(&self, stream: &TcpStream) -> Result<SocketAddr, TransportError> {
-        let gone = |error: std::io::Error| TransportError::Closed {
+        let closed = |error: std::io::Error| TransportError::Closed {
             peer: "a master".into(),
             cause: error.to_string(),
         };
-        let peer = stream.peer_addr().map_err(gone)?;
+        let peer = stream.peer_addr().map_err(closed)?;
         Ok(*self.0.get_or_init(|| peer))
     }
 }
 
-/// Waits for a call to `address`, but not longer than `within`; a master that was reached and takes
-/// longer is noted.
+/// Awaits `dial`, a connection attempt to the master at `address`, for at most `timeout`.
+///
+/// On a timeout, fails with `TimedOut`. If the TCP connection had already been established, also
+/// records the timeout in the violation log.
 pub(super) async fn in_time<T>(
     address: &Address,
-    within: Duration,
+    timeout: Duration,
     violation_log: &ViolationLog,
-    called: &Called,
-    call: impl Future<Output = Result<T, TransportError>>,
+    reached_address: &Called,
+    dial: impl Future<Output = Result<T, TransportError>>,
 ) -> Result<T, TransportError> {
-    if let Ok(outcome) = tokio::time::timeout(within, call).await {
+    if let Ok(outcome) = tokio::time::timeout(timeout, dial).await {
         return outcome;
     }
-    if let Some(peer) = called.0.get() {
-        violation_log.ended(peer.ip(), peer.port(), &CutReason::TimedOut(within.as_millis()));
+    if let Some(peer) = reached_address.0.get() {
+        violation_log.ended(peer.ip(), peer.port(), &CutReason::TimedOut(timeout.as_millis()));
     }
 
-    let after_ms = cast::millis(within);
+    let after_ms = cast::millis(timeout);
     Err(TransportError::TimedOut { peer: address.to_string(), after_ms })
 }

@@ -1,15 +1,17 @@
-//! The one connection between PUB and the ZMTP proxy of the fan-out, and the queue of every
-//! subscriber behind it.
+//! The PUB reader, which reads each broadcast frame from the master's PUB socket once and puts it
+//! in the queue of every subscriber.
 //!
 //! ```text
 //!   PUB ─ unix ─▶ reader ─┬─▶ queue ─▶ subscriber task ─▶ TCP
-//!                         ├─▶ queue ─▶ subscriber task ─▶ TCP        a frame is held once, however many queues it waits in
+//!                         ├─▶ queue ─▶ subscriber task ─▶ TCP
 //!                         └─▶ …
 //! ```
 //!
-//! **Invariants.** A registered subscriber gets every frame that the PUB reader reads from then on,
-//! in order, or is disconnected. The reader never waits: a queue that is not drained reaches its
-//! bound and is closed. The total of all queues is bounded, too.
+//! A frame is held in memory once, however many queues it is in.
+//!
+//! A registered subscriber either gets every later frame in order, or is disconnected. The reader
+//! never waits for a subscriber. A queue that is not drained reaches its limit and is closed. The
+//! total size of all queues is limited too.
 
 use super::frame::message;
 use super::inner;
@@ -27,33 +29,35 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-/// Most bytes that wait for all subscribers together. Above it, a subscriber with more than an
-/// equal share is cut: a thousand stuck subscribers must not take the memory of a master. Counted
-/// as if each held its own copy, so it is never too little.
+/// The limit on the bytes queued for all subscribers together, so that a thousand stuck subscribers
+/// cannot exhaust a master's memory.
+///
+/// Above the limit, any subscriber with more than an equal share is disconnected. A shared frame is
+/// counted once per queue, so the total never underestimates the memory used.
 const WAITING_BYTES_MAX: usize = 512 * FANOUT_FRAME_BYTES_MAX;
 
-/// Frames that one write takes from a queue.
+/// The maximum number of queued frames that one vectored write sends.
 const WRITE_SLICES: usize = 16;
 
-/// Shorter frames are copied out of the buffer that they were read into, which they would keep
-/// whole.
+/// The size in bytes below which a frame is copied out of the read buffer. Otherwise a small frame
+/// would keep the entire buffer allocated.
 const FRAME_COPIED_BYTES: usize = 2048;
 
-/// Why the PUB reader closed a queue.
+/// The reason why the PUB reader closed a subscriber's queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum QueueEnd {
-    /// It was not drained.
+    /// The subscriber did not read fast enough, and its queue exceeded a limit.
     Evicted,
-    /// A frame is missing.
+    /// A broadcast frame was lost, or may have been.
     Gapped,
 }
 
-/// What waits for one subscriber.
+/// The frames that wait to be written to one subscriber.
 #[derive(Debug, Default)]
 struct Queue {
     frames: VecDeque<Bytes>,
     bytes: usize,
-    /// Bytes that the connection has taken so far.
+    /// The total number of bytes written to the subscriber's connection so far.
     written: u64,
     end: Option<QueueEnd>,
 }
@@ -66,14 +70,14 @@ pub(super) struct SubscriberQueue {
     bell: Notify,
 }
 
-/// The state of a queue after a write.
+/// A snapshot of a subscriber's queue, usually taken after a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct WriteStatus {
-    /// Whether anything waits.
+    /// Whether frames are still queued.
     pub(super) waits: bool,
-    /// Bytes that the connection has taken so far.
+    /// The total number of bytes written to the subscriber's connection so far.
     pub(super) written: u64,
-    /// Whether it is over.
+    /// The reason why the queue was closed, or `None` if it is open.
     pub(super) end: Option<QueueEnd>,
 }
 
@@ -83,7 +87,7 @@ impl SubscriberQueue {
         self.bell.notified().await;
     }
 
-    /// Its current state.
+    /// Returns a snapshot of the queue's state.
     pub(super) fn status(&self) -> WriteStatus {
         let queue = self.queue.lock();
         WriteStatus { waits: !queue.frames.is_empty(), written: queue.written, end: queue.end }
@@ -95,18 +99,18 @@ impl SubscriberQueue {
 pub(super) struct Subscribers {
     queues: Mutex<HashMap<u64, Arc<SubscriberQueue>>>,
     next: AtomicU64,
-    /// Bytes that wait in all of them.
+    /// The total number of bytes in all queues.
     waiting_bytes: AtomicUsize,
 }
 
 impl Subscribers {
-    /// How many there are.
+    /// Returns the number of registered subscribers.
     pub(super) fn count(&self) -> usize {
         self.queues.lock().len()
     }
 
-    /// Registers a new queue that starts with an empty message: a subscriber that reads it has
-    /// missed nothing since.
+    /// Registers a new subscriber. Its queue starts with an empty welcome message, which signals to
+    /// the subscriber that it will get every later frame.
     pub(super) fn join(hub: &Arc<Hub>) -> Registration {
         let subscriber = Arc::new(SubscriberQueue::default());
         let welcome = message(&[]);
@@ -117,15 +121,15 @@ impl Subscribers {
             queue.frames.push_back(welcome);
         }
 
-        let number = hub.subscribers.next.fetch_add(1, Relaxed);
-        hub.subscribers.queues.lock().insert(number, subscriber.clone());
-        Registration { hub: hub.clone(), number, subscriber }
+        let sequence = hub.subscribers.next.fetch_add(1, Relaxed);
+        hub.subscribers.queues.lock().insert(sequence, subscriber.clone());
+        Registration { hub: hub.clone(), number: sequence, subscriber }
     }
 
-    /// Queues a frame for every subscriber.
+    /// Queues a frame for every subscriber, and closes the queues that exceed a limit as a result.
     fn distribute(&self, frame: &Bytes, limits: &ConnectionLimits) {
         let queues = self.queues.lock();
-        let share = WAITING_BYTES_MAX / queues.len().max(1);
+        let fair_share = WAITING_BYTES_MAX / queues.len().max(1);
         for subscriber in queues.values() {
             let mut queue = subscriber.queue.lock();
             if queue.end.is_some() {
@@ -134,9 +138,9 @@ impl Subscribers {
 
             queue.bytes += frame.len();
             queue.frames.push_back(frame.clone());
-            let all = self.waiting_bytes.fetch_add(frame.len(), Relaxed) + frame.len();
-            let crowded = all > WAITING_BYTES_MAX && queue.bytes > share;
-            if crowded || queue.bytes > limits.subscriber_queue_bytes_max {
+            let total_bytes = self.waiting_bytes.fetch_add(frame.len(), Relaxed) + frame.len();
+            let exceeds_share = total_bytes > WAITING_BYTES_MAX && queue.bytes > fair_share;
+            if exceeds_share || queue.bytes > limits.subscriber_queue_bytes_max {
                 self.end(&mut queue, QueueEnd::Evicted);
             }
 
@@ -145,8 +149,8 @@ impl Subscribers {
         }
     }
 
-    /// A frame is or may be missing: disconnects all subscribers, so that they catch up over their
-    /// sessions.
+    /// Disconnects all subscribers because a frame was or may have been lost. The minions then
+    /// catch up over their sessions.
     fn cut_all(&self) {
         for subscriber in self.queues.lock().values() {
             let mut queue = subscriber.queue.lock();
@@ -158,14 +162,16 @@ impl Subscribers {
         }
     }
 
-    /// Frees the queued frames at once, without waiting for the subscriber task.
-    fn end(&self, queue: &mut Queue, end: QueueEnd) {
+    /// Closes `queue` and frees its frames immediately, without waiting for the subscriber's task.
+    fn end(&self, queue: &mut Queue, reason: QueueEnd) {
         self.waiting_bytes.fetch_sub(queue.bytes, Relaxed);
-        (queue.frames, queue.bytes, queue.end) = (VecDeque::new(), 0, Some(end));
+        queue.frames = VecDeque::new();
+        queue.bytes = 0;
+        queue.end = Some(reason);
     }
 }
 
-/// A subscriber's registration; removed when dropped.
+/// A subscriber's entry in the list of queues. Dropping it unregisters the subscriber.
 pub(super) struct Registration {
     hub: Arc<Hub>,
     number: u64,
@@ -173,13 +179,14 @@ pub(super) struct Registration {
 }
 
 impl Registration {
-    /// Its queue.
+    /// Returns the subscriber's queue.
     pub(super) fn queue(&self) -> &SubscriberQueue {
         &self.subscriber
     }
 
-    /// Writes what the connection takes now.
-    pub(super) fn flush(&self, outer: &TcpStream) -> Result<WriteStatus, StreamError> {
+    /// Writes as many queued bytes to `tcp` as it accepts without blocking, and returns the queue's
+    /// new state. Fails if the write fails.
+    pub(super) fn flush(&self, tcp: &TcpStream) -> Result<WriteStatus, StreamError> {
         let mut queue = self.subscriber.queue.lock();
         if queue.frames.is_empty() {
             return Ok(WriteStatus { waits: false, written: queue.written, end: queue.end });
@@ -187,7 +194,7 @@ impl Registration {
 
         let slices: Vec<_> =
             queue.frames.iter().take(WRITE_SLICES).map(|frame| IoSlice::new(frame)).collect();
-        let written = match outer.try_write_vectored(&slices) {
+        let written = match tcp.try_write_vectored(&slices) {
             Ok(written) => written,
             Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
             Err(error) => return Err(error.into()),
@@ -196,16 +203,18 @@ impl Registration {
         queue.bytes -= written;
         queue.written += written as u64;
 
-        let mut left = written;
+        // Remove the written bytes from the queue. The last frame may be only partly written.
+        let mut remaining = written;
         while let Some(frame) = queue.frames.front_mut() {
-            if left < frame.len() {
-                frame.advance(left);
+            if remaining < frame.len() {
+                frame.advance(remaining);
                 break;
             }
-            left -= frame.len();
+            remaining -= frame.len();
             queue.frames.pop_front();
         }
 
+        // Release the capacity of an empty queue.
         if queue.frames.is_empty() {
             queue.frames = VecDeque::new();
         }
@@ -222,14 +231,17 @@ impl Drop for Registration {
     }
 }
 
-/// Connects to PUB, and carries frames to the queues until that connection ends, which it does with
-/// this process.
+/// Connects to the PUB socket and distributes its frames to the subscribers' queues. The connection
+/// normally lasts as long as the process.
+///
+/// If it is lost, disconnects all subscribers and returns the error.
 pub(super) async fn carry(hub: &Hub) -> StreamError {
     let error = match enter(hub).await {
-        Ok((stream, ahead, newest)) => {
-            let mut frames = FrameReader::resume(&stream, ahead, FANOUT_FRAME_BYTES_MAX).greedy();
+        Ok((stream, read_ahead, last_sequence)) => {
+            let mut frames =
+                FrameReader::resume(&stream, read_ahead, FANOUT_FRAME_BYTES_MAX).greedy();
             hub.handle_in_force();
-            distribute(hub, &mut frames, newest).await
+            distribute(hub, &mut frames, last_sequence).await
         }
         Err(error) => error,
     };
@@ -239,17 +251,20 @@ pub(super) async fn carry(hub: &Hub) -> StreamError {
     error
 }
 
-/// Subscribes to everything and waits for that to take effect: PUB handles subscriptions in order,
-/// so after a probe the reader gets every frame. Returns the number of the newest frame before the
-/// probe.
+/// Connects to the PUB socket, subscribes to all frames, and waits for the subscription to take
+/// effect. PUB handles subscriptions in order, so once a probe arrives, every later frame will too.
+///
+/// Returns the stream, the bytes read ahead on it, and the sequence number of the last frame
+/// published before the probe.
 async fn enter(hub: &Hub) -> Result<(tokio::net::UnixStream, bytes::BytesMut, u64), StreamError> {
-    let (stream, ahead) = inner::enter(&hub.publisher, "SUB", &[], "PUB").await?;
+    let (stream, read_ahead) = inner::enter(&hub.publisher, "SUB", &[], "PUB").await?;
     for topic in [DATA, PROBE] {
         write_all(&stream, &mut message(&[SUBSCRIBE, topic])).await?;
     }
 
-    let mut frames = FrameReader::resume(&stream, ahead, FANOUT_FRAME_BYTES_MAX);
-    let newest = loop {
+    // Discard data frames until the first probe arrives.
+    let mut frames = FrameReader::resume(&stream, read_ahead, FANOUT_FRAME_BYTES_MAX);
+    let last_sequence = loop {
         let frame = frames.next().await?;
         if frame.more {
             let header = read_header(frame.body());
@@ -257,20 +272,23 @@ async fn enter(hub: &Hub) -> Result<(tokio::net::UnixStream, bytes::BytesMut, u6
             if header.is_some_and(|(kind, _)| kind == DATA) {
                 hub.handle_taken(frame.body().len());
             }
-        } else if let Some((PROBE, number)) = read_header(frame.body()) {
-            break number;
+        } else if let Some((PROBE, sequence)) = read_header(frame.body()) {
+            break sequence;
         }
     };
 
-    let ahead = frames.into_buffer();
-    Ok((stream, ahead, newest))
+    let read_ahead = frames.into_buffer();
+    Ok((stream, read_ahead, last_sequence))
 }
 
-/// Carries frames until something ends it.
+/// Reads numbered frames from the PUB socket and queues them for all subscribers. Returns the error
+/// that ends the stream.
+///
+/// A gap in the sequence numbers, which continue from `last_sequence`, disconnects all subscribers.
 async fn distribute(
     hub: &Hub,
     frames: &mut FrameReader<'_, tokio::net::UnixStream>,
-    mut newest: u64,
+    mut last_sequence: u64,
 ) -> StreamError {
     let mut header = None;
     loop {
@@ -278,19 +296,24 @@ async fn distribute(
             Ok(frame) => frame,
             Err(error) => return error,
         };
+
+        // Each data frame is preceded by a header frame with its sequence number.
         if frame.more {
             header = read_header(frame.body());
             continue;
         }
 
-        // A probe that was under way when it was no longer wanted has no header.
-        let Some((DATA, number)) = header.take() else { continue };
+        // Skip frames without a header. They are probes that were still in flight when the
+        // subscription took effect.
+        let Some((DATA, sequence)) = header.take() else { continue };
         hub.handle_taken(frame.body().len());
-        if number != newest + 1 {
+        if sequence != last_sequence + 1 {
             hub.subscribers.cut_all();
         }
 
-        newest = number;
+        last_sequence = sequence;
+
+        // Copy a small frame, so that it does not keep the whole read buffer allocated.
         let raw = if frame.raw.len() < FRAME_COPIED_BYTES {
             Bytes::copy_from_slice(&frame.raw)
         } else {

@@ -1,19 +1,22 @@
-//! The fan-out (4505), the master's side: one PUB behind the ZMTP proxy, on a thread and a runtime
-//! of its own, so that a burst to thousands of subscribers delays nothing else.
+//! The master's side of the fan-out (port 4505), which broadcasts frames to all of its minions.
+//!
+//! One PUB socket sits behind the ZMTP proxy. It has its own thread and runtime, so that a burst to
+//! thousands of subscribers delays nothing else.
 //!
 //! ```text
-//!   publish() ─ queue ─▶ conductor ─▶ PUB ─ unix ─▶ PUB reader ─▶ bounded queue ─▶ subscriber task ─▶ TCP   (last three per peer)
+//!   publish() ─ queue ─▶ publish loop ─▶ PUB ─ unix ─▶ PUB reader ─┐
+//!         for each subscriber:  TCP ◀─ subscriber task ◀─ bounded queue
 //! ```
 //!
-//! PUB has one subscriber, the PUB reader. Behind the ZMTP proxy every frame goes out as two: a
-//! header of our own (`D` and the frame's number, or `P` for a probe), and the frame. The PUB
-//! reader strips the header. The number tells it that nothing was missed; a probe tells it that its
-//! subscription has come into force, because PUB itself never says so.
+//! The PUB socket has a single subscriber, the PUB reader. Between the two, every frame is preceded
+//! by our own header, which is `D` and the frame's sequence number. The reader strips the header
+//! and uses the number to detect lost frames. PUB never confirms a subscription, so probes (a
+//! header with `P`) are published until the reader receives one.
 //!
-//! **Invariants.** An admitted subscriber gets every frame from then on, in order, or is cut. The
-//! conductor bounds the bytes in flight between PUB and the PUB reader, which always reads: so
-//! PUB's own queue stays short, and a peer that does not drain fills only its own queue and is cut
-//! at that queue's bound.
+//! An admitted subscriber either gets every later frame in order, or is disconnected. The publish
+//! loop limits the bytes in flight between PUB and the reader, and the reader never stops reading.
+//! PUB's own queue therefore stays short. A peer that does not read fills only its own queue, and
+//! is disconnected when that queue reaches its limit.
 
 use super::inner::PrivateDirectory;
 use super::limiter::ConnectionLimiter;
@@ -37,64 +40,76 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use zeromq::{PubSocket, Socket, SocketSend, ZmqMessage};
 
-/// First byte of the header of a frame.
+/// The first byte of the header that precedes a data frame on the PUB socket.
 pub(super) const DATA: u8 = b'D';
 
-/// First byte of a probe.
+/// The first byte of a probe, which shows the PUB reader that its subscription has taken effect.
 pub(super) const PROBE: u8 = b'P';
 
-/// Most bytes of frames that wait to be published: a minute of the largest bursts. What does not
-/// fit is not published, and every subscriber is cut, so that each asks its session what it missed.
+/// The maximum number of bytes that wait to be published, enough for a minute of the largest
+/// bursts.
+///
+/// A frame that does not fit is dropped. All subscribers are then disconnected, so that each minion
+/// fetches what it missed over its session.
 const QUEUE_BYTES_MAX: usize = 128 * FANOUT_FRAME_BYTES_MAX;
 
-/// Bytes under way between PUB and the PUB reader; a frame that is longer goes alone.
+/// The number of bytes in flight between the PUB socket and the PUB reader above which publishing
+/// pauses. A single larger frame is still sent.
 const UNDER_WAY_BYTES_MAX: usize = 4 * FANOUT_FRAME_BYTES_MAX;
 
-/// Time between two probes while the PUB reader waits for one.
+/// The time between two probes while the PUB reader waits for its subscription to take effect.
 const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 
-/// How long the conductor waits for frames to be taken before it looks again.
+/// The longest time that the paused publish loop waits before it checks the bytes in flight again.
 const TAKEN_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Pause before the PUB reader reconnects.
+/// The pause before the PUB reader reconnects to the PUB socket.
 const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 
-/// What a capability is good for.
+/// The state of a capability, the single-use secret with which a minion subscribes.
 enum Right {
-    /// One subscription.
+    /// The capability can still be used for one subscription.
     Unused,
-    /// Nothing more; the token cuts the connection that used it.
+    /// The capability has been used. Cancelling the token closes the connection that used it.
     Used(CancellationToken),
 }
 
-/// What the owner, the conductor and the subscriber tasks share.
+/// The state that the fan-out's handle, publish loop, PUB reader and subscriber tasks share.
 pub(super) struct Hub {
     pub(super) limits: ConnectionLimits,
     pub(super) violation_log: ViolationLog,
     pub(super) port: u16,
+    /// The path of the unix socket to which the PUB socket is bound.
     pub(super) publisher: PathBuf,
     rights: Mutex<HashMap<Capability, Right>>,
-    /// Those that were welcomed, and what waits for them.
+    /// The queues of the admitted subscribers.
     pub(super) subscribers: Subscribers,
-    /// Whether the PUB reader gets every frame that PUB is given.
+    /// Whether the PUB reader's subscription is in effect, so that it gets every published frame.
     pub(super) in_force: watch::Sender<bool>,
-    /// Bytes under way between PUB and the PUB reader.
+    /// The number of bytes that were sent to the PUB socket and that the PUB reader has not read
+    /// yet.
     under_way_bytes: AtomicUsize,
-    /// Rung when some were taken.
+    /// Notified when the number of bytes in flight decreases.
     taken: Notify,
+    /// The number of bytes that wait for the publish loop.
     queued_bytes: AtomicUsize,
-    /// Frames that were left out; each makes a hole in the numbers.
+    /// The number of frames dropped since the last one was numbered. Each leaves a gap in the
+    /// sequence numbers.
     left_out: AtomicU64,
 }
 
 impl Hub {
-    /// Uses up a capability. The token is cancelled when it is revoked.
+    /// Marks a subscriber's capability as used. Returns a token that is cancelled if the capability
+    /// is revoked later.
+    ///
+    /// Fails with `Misrouted` if the capability is well-formed but unknown to this master, and with
+    /// `Capability` if it is malformed or already used.
     pub(super) fn redeem(&self, capability: Capability) -> Result<CancellationToken, CutReason> {
-        let mut rights = self.rights.lock();
-        match rights.get_mut(&capability) {
-            Some(right @ Right::Unused) => {
+        let mut capabilities = self.rights.lock();
+        match capabilities.get_mut(&capability) {
+            Some(state @ Right::Unused) => {
                 let revoked = CancellationToken::new();
-                *right = Right::Used(revoked.clone());
+                *state = Right::Used(revoked.clone());
                 Ok(revoked)
             }
             None if capability.is_well_formed() => Err(CutReason::Misrouted),
@@ -102,19 +117,20 @@ impl Hub {
         }
     }
 
-    /// The PUB reader gets every frame from now on.
+    /// Records that the PUB reader's subscription has taken effect, so it gets every later frame.
     pub(super) fn handle_in_force(&self) {
         self.in_force.send_replace(true);
     }
 
-    /// The PUB reader is disconnected; nothing is under way.
+    /// Records that the PUB reader lost its connection to the PUB socket, so no bytes are in
+    /// flight.
     pub(super) fn handle_pub_lost(&self) {
         self.in_force.send_replace(false);
         self.under_way_bytes.store(0, Relaxed);
         self.taken.notify_one();
     }
 
-    /// The PUB reader read a frame of so many bytes.
+    /// Records that the PUB reader has read a frame of `bytes` bytes, and wakes the publish loop.
     pub(super) fn handle_taken(&self, bytes: usize) {
         let before = self.under_way_bytes.load(Relaxed);
         self.under_way_bytes.store(before.saturating_sub(bytes), Relaxed);
@@ -127,7 +143,7 @@ impl Hub {
     }
 }
 
-/// The master's fan-out.
+/// The handle to a master's fan-out, which broadcasts frames to its minions over ZeroMQ.
 struct ZmqFanout {
     hub: Arc<Hub>,
     address: Address,
@@ -159,13 +175,14 @@ impl Fanout for ZmqFanout {
     }
 
     fn admit(&self, capability: Capability) {
-        // Bounded by the owner: one capability a session, revoked with it.
+        // The caller bounds this map. It admits one capability per session and revokes it when the
+        // session ends.
         self.hub.rights.lock().insert(capability, Right::Unused);
     }
 
     fn revoke(&self, capability: Capability) {
-        let right = self.hub.rights.lock().remove(&capability);
-        if let Some(Right::Used(revoked)) = right {
+        let state = self.hub.rights.lock().remove(&capability);
+        if let Some(Right::Used(revoked)) = state {
             revoked.cancel();
         }
     }
@@ -180,7 +197,7 @@ impl Fanout for ZmqFanout {
 }
 
 impl Drop for ZmqFanout {
-    /// Frees the port at once and ends the thread with everything on it.
+    /// Closes the port immediately, then stops the fan-out's thread and all tasks on it.
     fn drop(&mut self) {
         proxy::close_port(&self.port);
         self.stop.cancel();
@@ -194,23 +211,25 @@ impl Drop for ZmqFanout {
     }
 }
 
-/// Opens the port and starts the thread.
+/// Binds the fan-out's port and starts its thread.
+///
+/// Fails if the port or the private PUB socket cannot be bound, or if the thread cannot start.
 pub(super) async fn fanout(
     bind: &Address,
     limits: ConnectionLimits,
     violation_log: ViolationLog,
     dir: Arc<PrivateDirectory>,
 ) -> Result<Arc<dyn Fanout>, TransportError> {
-    let refuse = |source| TransportError::Address { address: bind.clone(), source };
+    let address_error = |source| TransportError::Address { address: bind.clone(), source };
     let (port, address) = proxy::bind(bind).await?;
-    let listener = port.try_clone().map_err(refuse)?;
+    let listener = port.try_clone().map_err(address_error)?;
 
-    let (private, publisher) = dir.listen().map_err(refuse)?;
+    let (private_listener, pub_socket_path) = dir.listen().map_err(address_error)?;
     let hub = Arc::new(Hub {
         limits,
         violation_log,
         port: address.port(),
-        publisher,
+        publisher: pub_socket_path,
         rights: Mutex::default(),
         subscribers: Subscribers::default(),
         in_force: watch::Sender::new(false),
@@ -220,26 +239,32 @@ pub(super) async fn fanout(
         left_out: AtomicU64::new(0),
     });
 
+    // Run the fan-out on its own thread, which also keeps the private directory alive.
     let (queue, frames) = mpsc::unbounded_channel();
     let stop = CancellationToken::new();
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(refuse)?;
-    let (started, starting) = oneshot::channel();
-    let stage = Stage { hub: hub.clone(), listener, private, frames, stop: stop.clone() };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(address_error)?;
+    let (started_sender, started_receiver) = oneshot::channel();
+    let worker =
+        Stage { hub: hub.clone(), listener, private: private_listener, frames, stop: stop.clone() };
     let thread = std::thread::Builder::new().name("saltern-fanout".into()).spawn(move || {
         let _dir = dir;
-        runtime.block_on(stage.run(started));
+        runtime.block_on(worker.run(started_sender));
     });
-    let thread = Some(thread.map_err(refuse)?);
+    let thread = Some(thread.map_err(address_error)?);
+
+    // Wait for the thread to finish its setup. On failure, dropping the handle stops it.
     let fanout = Arc::new(ZmqFanout { hub, address, queue, port, stop, thread });
-    match starting.await {
+    match started_receiver.await {
         Ok(Ok(())) => Ok(fanout),
-        Ok(Err(error)) => Err(refuse(std::io::Error::other(error))),
-        Err(_) => Err(refuse(std::io::Error::other("the fan-out's thread did not start"))),
+        Ok(Err(error)) => Err(address_error(std::io::Error::other(error))),
+        Err(_) => Err(address_error(std::io::Error::other("the fan-out's thread did not start"))),
     }
 }
 
-/// What lives on the fan-out's thread.
+/// The resources that move to the fan-out's thread.
 struct Stage {
     hub: Arc<Hub>,
     listener: std::net::TcpListener,
@@ -249,11 +274,12 @@ struct Stage {
 }
 
 impl Stage {
-    /// Sets up, says so, and works until it is stopped.
+    /// Binds the PUB socket and reports the result on `started`. Then accepts subscribers and
+    /// publishes frames until the fan-out is stopped.
     async fn run(self, started: oneshot::Sender<Result<(), String>>) {
-        let Self { hub, listener, private, frames, stop } = self;
+        let Self { hub, listener, private: private_listener, frames, stop } = self;
         let mut socket = PubSocket::new();
-        let bound = socket.bind_listener(private).await.map_err(|error| error.to_string());
+        let bound = socket.bind_listener(private_listener).await.map_err(|error| error.to_string());
         let listener =
             bound.and_then(|_| TcpListener::from_std(listener).map_err(|error| error.to_string()));
         let listener = match listener {
@@ -266,14 +292,14 @@ impl Stage {
         };
 
         let _ = started.send(Ok(()));
+
         let limiter =
             ConnectionLimiter::new(hub.limits.clone(), hub.violation_log.clone(), hub.port);
-        let entrance = hub.clone();
-        let accepting =
-            proxy::accept(listener, limiter, stop.clone(), move |outer, peer, place| {
-                // Ends with its connection, or with the runtime.
-                tokio::spawn(subscriber_task::serve(entrance.clone(), outer, peer, place));
-            });
+        let accept_hub = hub.clone();
+        let accepting = proxy::accept(listener, limiter, stop.clone(), move |tcp, peer, permit| {
+            // The task ends with its connection, or with the runtime.
+            tokio::spawn(subscriber_task::serve(accept_hub.clone(), tcp, peer, permit));
+        });
 
         tokio::select! {
             () = accepting => {}
@@ -288,35 +314,43 @@ impl Stage {
 async fn keep_reading(hub: &Hub) {
     loop {
         let error = pub_reader::carry(hub).await;
-        tracing::error!(%error, "the fan-out lost its connection to its own socket: disconnecting all subscribers and reconnecting");
+        tracing::error!(
+            %error,
+            "the fan-out lost its connection to its own socket: disconnecting all subscribers and \
+             reconnecting"
+        );
         tokio::time::sleep(RECONNECT_AFTER).await;
     }
 }
 
-/// Numbers frames and gives them to PUB, no faster than the PUB reader takes them; probes while the
-/// PUB reader waits.
+/// Numbers the queued frames and sends them to the PUB socket, no faster than the PUB reader reads
+/// them. Also sends probes until the reader's subscription has taken effect.
 async fn conduct(hub: &Hub, mut socket: PubSocket, mut frames: mpsc::UnboundedReceiver<Bytes>) {
-    let mut probing = tokio::time::interval(PROBE_INTERVAL);
-    probing.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut probe_timer = tokio::time::interval(PROBE_INTERVAL);
+    probe_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
-    let mut in_force = hub.in_force.subscribe();
-    let mut newest = 0;
+    let mut reader_subscribed = hub.in_force.subscribe();
+    let mut last_sequence = 0;
     loop {
-        let is_in_force = *in_force.borrow_and_update();
+        let is_subscribed = *reader_subscribed.borrow_and_update();
         let sent = tokio::select! {
             frame = frames.recv() => {
                 let Some(frame) = frame else { return };
                 hub.queued_bytes.fetch_sub(frame.len(), Relaxed);
-                newest += 1 + hub.left_out.swap(0, Relaxed);
-                if is_in_force {
+
+                // Skip one number per dropped frame, so that the PUB reader detects the loss.
+                last_sequence += 1 + hub.left_out.swap(0, Relaxed);
+                if is_subscribed {
                     hub.under_way_bytes.fetch_add(frame.len(), Relaxed);
                 }
-                let mut numbered = ZmqMessage::from(header(DATA, newest));
+                let mut numbered = ZmqMessage::from(header(DATA, last_sequence));
                 numbered.push_back(frame);
                 socket.send(numbered).await
             }
-            _ = probing.tick(), if !is_in_force => socket.send(header(PROBE, newest).into()).await,
-            changed = in_force.changed() => match changed {
+            _ = probe_timer.tick(), if !is_subscribed => {
+                socket.send(header(PROBE, last_sequence).into()).await
+            }
+            changed = reader_subscribed.changed() => match changed {
                 Ok(()) => continue,
                 Err(_) => return,
             },
@@ -327,21 +361,24 @@ async fn conduct(hub: &Hub, mut socket: PubSocket, mut frames: mpsc::UnboundedRe
             return;
         }
 
+        // Pause until the PUB reader has caught up.
         while hub.under_way_bytes.load(Relaxed) > UNDER_WAY_BYTES_MAX {
-            // The bell may ring between the look and the wait, so the wait is short.
+            // The notification may come between the check and the wait, so wait only briefly.
             let _ = tokio::time::timeout(TAKEN_INTERVAL, hub.taken.notified()).await;
         }
     }
 }
 
-/// The header of a frame behind the ZMTP proxy.
+/// Encodes the header that is sent on the private PUB socket: `kind` (`DATA` or `PROBE`) followed
+/// by a sequence number.
 fn header(kind: u8, number: u64) -> Bytes {
     let mut bytes = vec![kind];
     bytes.extend_from_slice(&number.to_be_bytes());
     bytes.into()
 }
 
-/// Reads a header.
+/// Parses a header from the private PUB socket into its kind (`DATA` or `PROBE`) and its sequence
+/// number. Returns `None` if the length is wrong.
 pub(super) fn read_header(bytes: &[u8]) -> Option<(u8, u64)> {
     let (kind, number) = bytes.split_first()?;
     Some((*kind, u64::from_be_bytes(number.try_into().ok()?)))

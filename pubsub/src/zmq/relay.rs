@@ -1,15 +1,18 @@
-//! Carries the messages of one session between its TCP connection and the zeromq socket behind the
-//! ZMTP proxy, both ways.
+//! The relay task, which forwards one session's messages in both directions between its TCP
+//! connection and the zeromq socket behind the ZMTP proxy.
 //!
 //! ```text
-//!   LinkSender ─ window ─▶ zeromq ─▶ unix ─▶ relay ─▶ TCP        window opens as bytes are written to TCP
-//!   LinkReceiver ◀ window ─ zeromq ◀─ unix ◀─ relay ◀─ TCP       window opens as messages are taken
-//!                                       └ all sessions share one stream ([`super::mux`])
+//!   LinkSender ─ window ─▶ zeromq ─▶ unix ─▶ relay ─▶ TCP
+//!   LinkReceiver ◀ window ─ zeromq ◀─ unix ◀─ relay ◀─ TCP
 //! ```
 //!
-//! **Invariants.** Both windows are counted in bytes and cover everything between the ends, so
-//! zeromq's unbounded queues never hold more than a window. The socket behind learns of the end by
-//! a control message that comes after every message.
+//! All sessions share the unix stream ([`super::mux`]). Each session has a flow-control window per
+//! direction, counted in bytes. The outbound window is replenished when bytes are written to TCP,
+//! and the inbound window when the application receives a message.
+//!
+//! A window covers the whole path between the link and TCP, so zeromq's unbounded queues never hold
+//! more than one window per session. When the connection ends, the relay sends the zeromq socket a
+//! control message after the last data message.
 
 use super::frame::{FrameError, control, pong};
 use super::limiter::Permit;
@@ -28,48 +31,57 @@ use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
-/// Bytes between a link's end and its TCP socket, in one direction: four of the largest messages,
-/// and small enough for thousands of sessions. Bytes in flight on the network do not count, so this
-/// does not limit a long link.
+/// The flow-control window: the maximum number of bytes buffered between a link and its TCP socket,
+/// in one direction.
+///
+/// It fits four of the largest messages, and is small enough for thousands of sessions. Bytes in
+/// flight on the network do not count, so it does not slow down a high-latency link.
 const WINDOW_BYTES: u32 = 256 * 1024;
 
-/// Counted for each message beside its bytes, so that empty messages are bounded as well.
+/// The number of bytes charged for each message in addition to its length, so that the number of
+/// empty messages is bounded too.
 const OVERHEAD_BYTES: u32 = 64;
 
-/// How long what was sent before a link was dropped may take to leave.
+/// The time allowed for writing the remaining messages to TCP after a link is dropped.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// Messages that a master sends before its minion has proved itself: its answer in the handshake.
+/// The number of messages that a master sends to a minion that has not authenticated yet. The only
+/// such message is the master's handshake response.
 const SENT_UNPROVEN: u32 = 1;
 
-/// Heartbeats that wait for their answer. A peer that sends more before it reads gets no answer to
-/// the rest.
+/// The maximum number of heartbeat replies that wait to be written. If a peer sends more heartbeats
+/// without reading, the rest get no reply.
 const HEARTBEATS_WAITING_MAX: usize = 4;
 
-/// Control: the connection stands.
+/// The control code by which the ZMTP proxy reports a new connection to the zeromq socket.
 pub(super) const OPENED: u8 = 1;
 
-/// Control: nothing more will come.
+/// The control code by which the ZMTP proxy reports that a connection will deliver no more
+/// messages.
 pub(super) const CLOSED: u8 = 2;
 
-/// What both halves of a link and its relay share.
+/// The flow-control windows and the status of one connection, shared by both halves of its link and
+/// by its relay task.
 pub(super) struct Flow {
-    /// The other end's address, for people.
+    /// The peer's address, for logs and error messages.
     pub(super) peer: String,
+    /// The free bytes of the window towards the peer.
     outbound: Semaphore,
+    /// The free bytes of the window from the peer.
     inbound: Semaphore,
-    /// The peer has proved itself, or was dialled.
+    /// Cancelled once the peer has authenticated, or from the start if this side dialled the peer.
     proven: CancellationToken,
-    /// The relay has ended.
+    /// Cancelled when the relay has ended.
     over: CancellationToken,
+    /// The reason why the relay ended.
     cause: OnceLock<String>,
-    /// Both halves of the link are dropped.
+    /// Cancelled when both halves of the link have been dropped.
     dropped: CancellationToken,
-    /// The bytes of a subscription's next frame that have arrived.
+    /// The number of bytes of a subscription's next frame that have arrived so far.
     partial_bytes: AtomicUsize,
 }
 
-/// What a message takes of a window.
+/// Returns the number of window bytes that a message of `len` bytes occupies.
 fn cost(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(WINDOW_BYTES).saturating_add(OVERHEAD_BYTES).min(WINDOW_BYTES)
 }
@@ -77,15 +89,14 @@ fn cost(len: usize) -> u32 {
 impl Flow {
     pub(super) fn new(peer: String) -> Arc<Self> {
         let window = || Semaphore::new(WINDOW_BYTES as usize);
-        let [proven, over, dropped] = [(); 3].map(|()| CancellationToken::new());
         Arc::new(Self {
             peer,
             outbound: window(),
             inbound: window(),
-            proven,
-            over,
+            proven: CancellationToken::new(),
+            over: CancellationToken::new(),
             cause: OnceLock::new(),
-            dropped,
+            dropped: CancellationToken::new(),
             partial_bytes: AtomicUsize::new(0),
         })
     }
@@ -95,7 +106,9 @@ impl Flow {
         self.partial_bytes.store(bytes, Relaxed);
     }
 
-    /// Waits for room for a message of `len` bytes.
+    /// Waits for space for a message of `len` bytes in the outbound window, and reserves it.
+    ///
+    /// Fails if the message exceeds the size limit or the connection has ended.
     pub(super) async fn reserve(&self, len: usize) -> Result<(), TransportError> {
         if len > NOISE_MESSAGE_BYTES_MAX {
             let cause = format!("a message of {len} bytes, the limit is {NOISE_MESSAGE_BYTES_MAX}");
@@ -112,36 +125,40 @@ impl Flow {
         }
     }
 
-    /// A message of `len` bytes was taken.
+    /// Frees the inbound window space of a message of `len` bytes that the application has
+    /// received.
     pub(super) fn taken(&self, len: usize) {
         self.inbound.add_permits(cost(len) as usize);
     }
 
-    /// Waits until there is room for a message of `len` bytes that came in, and takes it.
+    /// Waits for space for an incoming message of `len` bytes in the inbound window, and reserves
+    /// it.
     pub(super) async fn admit(&self, len: usize) -> Result<(), CutReason> {
         self.inbound.acquire_many(cost(len)).await.map_err(|_| CutReason::Dropped)?.forget();
         Ok(())
     }
 
-    /// Both ends of the link are dropped.
+    /// Waits until both halves of the link have been dropped.
     pub(super) async fn dropped(&self) {
         self.dropped.cancelled().await;
     }
 
-    /// Ends the session, for `reason` unless an earlier one is recorded.
+    /// Marks the connection as ended. Records `reason` unless an earlier reason is already
+    /// recorded.
     pub(super) fn end(&self, reason: &CutReason) {
         self.cause.get_or_init(|| reason.to_string());
         self.over.cancel();
     }
 
-    /// The error of a link that is over.
+    /// Returns the error that operations on this link report after the connection has ended.
     pub(super) fn closed(&self) -> TransportError {
         let cause = self.cause.get().cloned().unwrap_or_else(|| "the connection is lost".into());
         TransportError::Closed { peer: self.peer.clone(), cause }
     }
 }
 
-/// Held by both halves of a link; the last one to go closes it.
+/// A guard that both halves of a link share. When the second half is dropped, the guard signals the
+/// relay to close the connection.
 pub(super) struct LinkGuard(pub(super) Arc<Flow>);
 
 impl Drop for LinkGuard {
@@ -150,8 +167,10 @@ impl Drop for LinkGuard {
     }
 }
 
-/// The receiving end of a connection: what the socket behind was told by its relay. The queue is
-/// unbounded in messages and bounded by the flow's window in bytes.
+/// The receiving half of a link or subscription. It yields the messages that the relay forwarded
+/// through the zeromq socket.
+///
+/// The channel itself is unbounded, but the connection's inbound window limits the bytes in it.
 pub(super) struct Inbox {
     pub(super) flow: Arc<Flow>,
     pub(super) queue: mpsc::UnboundedReceiver<Bytes>,
@@ -171,94 +190,119 @@ impl LinkReceiver for Inbox {
     }
 }
 
-/// Both sides of a connection, with what was read ahead during its handshake.
+/// The two streams between which a relay forwards messages.
 pub(super) struct Streams {
+    /// The connection to the peer.
     pub(super) outer: TcpStream,
+    /// The bytes that were read from the peer beyond the ZMTP handshake.
     pub(super) outer_ahead: BytesMut,
+    /// The channel to the zeromq socket behind the ZMTP proxy.
     pub(super) behind: MuxChannel,
 }
 
-/// What a relay serves.
+/// The state and settings of the connection that a relay serves.
 pub(super) struct Connection {
     pub(super) flow: Arc<Flow>,
-    /// Its permit at the master's ZMTP proxy; a minion's own connection has none.
+    /// The connection limiter's permit on a master. It is `None` on a minion, which dialled the
+    /// peer.
     pub(super) place: Option<Permit>,
-    /// The other side, and the port of the master.
+    /// The peer's address.
     pub(super) peer: SocketAddr,
+    /// The port on the master's side of the connection.
     pub(super) port: u16,
     pub(super) limits: ConnectionLimits,
 }
 
-/// Relays until either side is done, and tells the socket behind.
+/// Forwards one session's messages between its TCP connection and the zeromq socket until either
+/// side closes. Then records the reason and notifies the zeromq socket.
 pub(super) async fn relay(streams: Streams, connection: Connection, violation_log: ViolationLog) {
-    let Streams { outer, outer_ahead, mut behind } = streams;
-    let (inward, outward) = behind.split();
-    let Connection { flow, place, peer, port, limits } = connection;
-    let (heartbeats, answers) = mpsc::channel(HEARTBEATS_WAITING_MAX);
-    let cut = place.as_ref().map(Permit::cut);
-    let first_bytes_max =
-        if place.is_some() { limits.unproven_frame_bytes_max } else { NOISE_MESSAGE_BYTES_MAX };
-    if place.is_none() {
+    let Streams { outer: tcp, outer_ahead: read_ahead, behind: mut mux_channel } = streams;
+    let (to_socket, from_socket) = mux_channel.split();
+    let Connection { flow, place: permit, peer, port, limits } = connection;
+    let (reply_sender, reply_receiver) = mpsc::channel(HEARTBEATS_WAITING_MAX);
+    let eviction = permit.as_ref().map(Permit::cut);
+
+    // A master accepts only small frames until the peer has authenticated. A minion has no permit,
+    // and applies the full limit from the start.
+    let initial_frame_limit =
+        if permit.is_some() { limits.unproven_frame_bytes_max } else { NOISE_MESSAGE_BYTES_MAX };
+    if permit.is_none() {
         flow.proven.cancel();
     }
 
+    // Run both directions until one fails, the link is dropped, or the limiter evicts the
+    // connection.
     let reason = {
-        let outer_reader = FrameReader::resume(&outer, outer_ahead, first_bytes_max);
+        let tcp_reader = FrameReader::resume(&tcp, read_ahead, initial_frame_limit);
         let stall_timeout = limits.stall_timeout;
-        let ways_out = WayOut {
-            outer: &outer,
-            place,
+        let writer = WayOut {
+            outer: &tcp,
+            place: permit,
             flow: &flow,
             stall_timeout,
             violation_log: &violation_log,
         };
 
         tokio::select! {
-            reason = inbound(outer_reader, inward, (&flow, limits.handshake_timeout), heartbeats) => reason,
-            reason = outbound(outward, ways_out, answers) => reason,
+            reason = inbound(
+                tcp_reader,
+                to_socket,
+                &flow,
+                limits.handshake_timeout,
+                reply_sender,
+            ) => reason,
+            reason = outbound(from_socket, writer, reply_receiver) => reason,
             reason = lingered(&flow) => reason,
-            reason = crowded(cut) => reason,
+            reason = crowded(eviction) => reason,
         }
     };
 
-    drop(outer);
+    // Close the TCP connection, and report its end to the link and to the zeromq socket.
+    drop(tcp);
     violation_log.ended(peer.ip(), port, &reason);
     tracing::debug!(peer = %flow.peer, %reason, "a session link ended");
     flow.end(&reason);
-    if inward.send(control(CLOSED)).is_err() && !flow.dropped.is_cancelled() {
+    if to_socket.send(control(CLOSED)).is_err() && !flow.dropped.is_cancelled() {
         count(&violation_log.counters.failed);
     }
 }
 
-/// From TCP to the socket behind.
+/// Forwards messages from the TCP connection to the zeromq socket, and queues replies to
+/// heartbeats. Returns the reason why the connection ended.
 ///
-/// A minion that has done its part of the handshake may send what waits for a master at once,
-/// before the master has answered and thereby said that it is proven. Its large frame is left where
-/// it is until then; a stranger's is refused for its size when `patience` is over, and never read.
+/// A minion may send a large message right after its part of the handshake, before the master's
+/// reply marks it as authenticated. Such a frame is left unread for up to `authentication_timeout`.
+/// If the peer is still unauthenticated then, the frame is rejected for its size.
 async fn inbound(
     mut reader: FrameReader<'_, TcpStream>,
-    inward: MuxSender<'_>,
-    (flow, patience): (&Flow, Duration),
-    heartbeats: mpsc::Sender<Bytes>,
+    to_socket: MuxSender<'_>,
+    flow: &Flow,
+    authentication_timeout: Duration,
+    heartbeat_replies: mpsc::Sender<Bytes>,
 ) -> CutReason {
-    let mut proven = false;
-    if let Err(error) = inward.send(control(OPENED)) {
+    let mut is_authenticated = false;
+    if let Err(error) = to_socket.send(control(OPENED)) {
         return CutReason::Failed(error);
     }
 
     loop {
+        // Read the next frame. Raise the size limit as soon as the peer has authenticated.
         let frame = loop {
             tokio::select! {
                 biased;
-                () = flow.proven.cancelled(), if !proven => {
-                    proven = true;
+                () = flow.proven.cancelled(), if !is_authenticated => {
+                    is_authenticated = true;
                     reader.widen(NOISE_MESSAGE_BYTES_MAX);
                 }
                 frame = reader.next() => match frame {
-                    Err(StreamError::Frame(FrameError::Large { len, .. })) if !proven && len <= NOISE_MESSAGE_BYTES_MAX as u64 => {
-                        // Nothing of the frame was taken: it is looked at again when the limit is
-                        // another one.
-                        if tokio::time::timeout(patience, flow.proven.cancelled()).await.is_err() {
+                    Err(StreamError::Frame(FrameError::Large { len, .. }))
+                        if !is_authenticated && len <= NOISE_MESSAGE_BYTES_MAX as u64 =>
+                    {
+                        // The frame is still unread. Wait for the peer to authenticate, and then
+                        // parse it again with the higher limit.
+                        let authenticated = flow.proven.cancelled();
+                        let wait = tokio::time::timeout(authentication_timeout, authenticated);
+                        if wait.await.is_err() {
                             break frame;
                         }
                     }
@@ -271,12 +315,13 @@ async fn inbound(
             Ok(frame) => frame,
             Err(error) => return error.into(),
         };
-        if let Some(answer) = pong(&frame) {
-            // Dropped when too many wait: the peer does not read.
-            let _ = heartbeats.try_send(answer);
+        if let Some(reply) = pong(&frame) {
+            // If too many replies are queued, the peer is not reading, and this one is dropped.
+            let _ = heartbeat_replies.try_send(reply);
             continue;
         }
 
+        // Forward the message once it fits into the inbound window.
         let frame = match frame.whole_message() {
             Ok(frame) => frame,
             Err(error) => return StreamError::from(error).into(),
@@ -284,13 +329,13 @@ async fn inbound(
         if let Err(reason) = flow.admit(frame.body().len()).await {
             return reason;
         }
-        if let Err(error) = inward.send(frame.raw) {
+        if let Err(error) = to_socket.send(frame.raw) {
             return CutReason::Failed(error);
         }
     }
 }
 
-/// What the way out of the socket behind needs.
+/// The state needed to write a session's messages to its TCP connection.
 struct WayOut<'a> {
     outer: &'a TcpStream,
     place: Option<Permit>,
@@ -299,44 +344,49 @@ struct WayOut<'a> {
     violation_log: &'a ViolationLog,
 }
 
-/// From the socket behind to TCP, with answers to heartbeats between the messages.
+/// Forwards messages from the zeromq socket to the TCP connection, and writes heartbeat replies
+/// between them. Returns the reason why the connection ended.
 async fn outbound(
-    outward: &mut mpsc::UnboundedReceiver<Outgoing>,
-    mut way: WayOut<'_>,
-    mut answers: mpsc::Receiver<Bytes>,
+    from_socket: &mut mpsc::UnboundedReceiver<Outgoing>,
+    mut writer: WayOut<'_>,
+    mut heartbeat_replies: mpsc::Receiver<Bytes>,
 ) -> CutReason {
     let mut sent = 0;
     loop {
         let (mut raw, len) = tokio::select! {
-            message = outward.recv() => match message {
+            message = from_socket.recv() => match message {
                 Some(message) => message,
                 None => return CutReason::Dropped,
             },
-            Some(mut answer) = answers.recv() => {
-                if let Err(reason) = way.write(&mut answer).await {
+            Some(mut reply) = heartbeat_replies.recv() => {
+                if let Err(reason) = writer.write(&mut reply).await {
                     return reason;
                 }
-                count(&way.violation_log.counters.heartbeats);
+                count(&writer.violation_log.counters.heartbeats);
                 continue;
             }
         };
 
-        if let Err(reason) = way.write(&mut raw).await {
+        if let Err(reason) = writer.write(&mut raw).await {
             return reason;
         }
 
-        way.flow.outbound.add_permits(cost(len) as usize);
+        writer.flow.outbound.add_permits(cost(len) as usize);
+
+        // A master sends a second message only after a successful handshake, so that message marks
+        // the peer as authenticated.
         if sent < SENT_UNPROVEN {
             sent += 1;
-        } else if let Some(place) = &mut way.place {
-            place.prove();
-            way.flow.proven.cancel();
+        } else if let Some(permit) = &mut writer.place {
+            permit.prove();
+            writer.flow.proven.cancel();
         }
     }
 }
 
 impl WayOut<'_> {
-    /// Writes all of `bytes` in time.
+    /// Writes all of `bytes` to the TCP connection. Fails with `Evicted` if that takes longer than
+    /// the stall timeout.
     async fn write(&self, bytes: &mut Bytes) -> Result<(), CutReason> {
         match tokio::time::timeout(self.stall_timeout, write_all(self.outer, bytes)).await {
             Ok(Ok(())) => Ok(()),
@@ -346,19 +396,21 @@ impl WayOut<'_> {
     }
 }
 
-/// Ends when the connection has to give way to others.
-async fn crowded(cut: Option<CancellationToken>) -> CutReason {
-    match cut {
-        Some(cut) => cut.cancelled().await,
+/// Waits until the connection limiter evicts this connection. Never completes if `eviction` is
+/// `None`.
+async fn crowded(eviction: Option<CancellationToken>) -> CutReason {
+    match eviction {
+        Some(eviction) => eviction.cancelled().await,
         None => std::future::pending().await,
     }
     CutReason::Crowded
 }
 
-/// Ends when the link is dropped and what it had sent is written, or after a while.
+/// Waits until the link is dropped, and then until its pending messages are written or `LINGER` has
+/// passed.
 async fn lingered(flow: &Flow) -> CutReason {
     flow.dropped.cancelled().await;
-    // The whole window is free when nothing is under way.
+    // The whole window becomes free once no message is pending.
     let _ = tokio::time::timeout(LINGER, flow.outbound.acquire_many(WINDOW_BYTES)).await;
     CutReason::Dropped
 }

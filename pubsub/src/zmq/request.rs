@@ -1,8 +1,8 @@
-//! Sessions (4506), the master's side: one ROUTER behind the ZMTP proxy.
+//! The master's side of sessions (port 4506): one ROUTER socket behind the ZMTP proxy.
 //!
-//! The ZMTP proxy gives every connection a number, which stands in front of each message between
-//! ZMTP proxy and ROUTER ([`super::mux`]): one TCP connection is one number is one [`Link`]; none
-//! is ever used again. A control message from the ZMTP proxy opens and closes it.
+//! The proxy gives every TCP connection an id that is never reused. The id precedes each message
+//! between the proxy and the ROUTER ([`super::mux`]), and corresponds to exactly one [`Link`].
+//! Control messages from the proxy open and close that link.
 
 use super::frame::READY_BYTES_MAX;
 use super::inner::{self, PrivateDirectory};
@@ -27,47 +27,53 @@ use zeromq::{
     RouterRecvHalf, RouterSendHalf, RouterSocket, Socket, SocketRecv, SocketSend, ZmqMessage,
 };
 
-/// Identity of the ZMTP proxy at the ROUTER.
+/// The ZeroMQ peer identity under which the ZMTP proxy connects to the ROUTER.
 const PROXY: &[u8] = b"gate";
 
-/// The address of a connection as the ROUTER sees it: the ZMTP proxy, and the connection's number.
+/// The two frames that address one connection at the ROUTER: the ZMTP proxy's identity and the
+/// connection's id.
 #[derive(Clone)]
 struct RoutingId {
     proxy: Bytes,
     number: Bytes,
 }
 
+/// Parses a connection id from its 8-byte frame. Returns `None` if the length is wrong.
 fn number(frame: &[u8]) -> Option<Number> {
     Some(u64::from_be_bytes(frame.try_into().ok()?))
 }
 
-/// What the ZMTP proxy of one port needs for each connection.
+/// The ZMTP proxy's state for the master's session port, shared by all of its connections.
 struct Entrance {
-    /// Kept for as long as the ROUTER is bound in it.
+    /// The directory of the ROUTER's unix socket, which must exist as long as the ROUTER does.
     _dir: Arc<PrivateDirectory>,
     mux: Mux,
     limits: ConnectionLimits,
     violation_log: ViolationLog,
     port: u16,
     numbers: AtomicU64,
-    /// Connections that are through the ZMTP proxy and not yet seen by the ROUTER's loop.
+    /// The connections that completed the ZMTP handshake, and for which the ROUTER loop has not
+    /// created a link yet.
     arriving: Mutex<BTreeMap<Number, Arc<Flow>>>,
 }
 
 impl Entrance {
-    /// One connection, from accept to end.
-    async fn serve(self: Arc<Self>, outer: TcpStream, peer: SocketAddr, place: Permit) {
-        let number = self.numbers.fetch_add(1, Relaxed);
-        let within = self.limits.handshake_timeout;
-        let cut = place.cut();
-        let ready = tokio::select! {
-            ready = tokio::time::timeout(within, self.admit(outer, number)) => {
-                ready.unwrap_or(Err(CutReason::TimedOut(within.as_millis())))
+    /// Serves one accepted connection. Performs the ZMTP handshake, then relays messages until the
+    /// connection ends.
+    async fn serve(self: Arc<Self>, tcp: TcpStream, peer: SocketAddr, permit: Permit) {
+        let connection_id = self.numbers.fetch_add(1, Relaxed);
+
+        // The handshake must finish in time, and before the limiter evicts the connection.
+        let timeout = self.limits.handshake_timeout;
+        let eviction = permit.cut();
+        let handshake = tokio::select! {
+            result = tokio::time::timeout(timeout, self.admit(tcp, connection_id)) => {
+                result.unwrap_or(Err(CutReason::TimedOut(timeout.as_millis())))
             }
-            () = cut.cancelled() => Err(CutReason::Crowded),
+            () = eviction.cancelled() => Err(CutReason::Crowded),
         };
 
-        let streams = match ready {
+        let streams = match handshake {
             Ok(streams) => streams,
             Err(reason) => {
                 self.violation_log.ended(peer.ip(), self.port, &reason);
@@ -76,33 +82,36 @@ impl Entrance {
             }
         };
 
+        // The ROUTER loop picks up this state when the relay reports the connection as opened.
         let flow = Flow::new(peer.to_string());
-        self.arriving.lock().insert(number, flow.clone());
+        self.arriving.lock().insert(connection_id, flow.clone());
         let port = self.port;
         let limits = self.limits.clone();
-        let connection = Connection { flow, place: Some(place), peer, port, limits };
+        let connection = Connection { flow, place: Some(permit), peer, port, limits };
         relay(streams, connection, self.violation_log.clone()).await;
-        self.arriving.lock().remove(&number);
+        self.arriving.lock().remove(&connection_id);
     }
 
-    /// The stranger's handshake.
-    async fn admit(&self, outer: TcpStream, number: Number) -> Result<Streams, CutReason> {
-        proxy::tune(&outer, &self.limits.congestion)
+    /// Sets the socket options of a new connection, performs the ZMTP handshake with the peer, and
+    /// opens the connection's channel to the ROUTER.
+    async fn admit(&self, tcp: TcpStream, connection_id: Number) -> Result<Streams, CutReason> {
+        proxy::tune(&tcp, &self.limits.congestion)
             .map_err(|error| CutReason::Failed(error.into()))?;
-        proxy::limit_unsent(&outer).map_err(|error| CutReason::Failed(error.into()))?;
-        let mut reader = FrameReader::new(&outer, READY_BYTES_MAX);
+        proxy::limit_unsent(&tcp).map_err(|error| CutReason::Failed(error.into()))?;
+        let mut reader = FrameReader::new(&tcp, READY_BYTES_MAX);
         shake_hands(&mut reader, "ROUTER", &[], "DEALER").await?;
-        let outer_ahead = reader.into_buffer();
-        Ok(Streams { outer, outer_ahead, behind: self.mux.channel(number) })
+        let read_ahead = reader.into_buffer();
+        Ok(Streams { outer: tcp, outer_ahead: read_ahead, behind: self.mux.channel(connection_id) })
     }
 }
 
-/// The master's port for sessions.
+/// The listener on the master's session port, which yields one link per minion connection.
 struct SessionListener {
     address: Address,
     links: mpsc::Receiver<Link>,
     port: std::net::TcpListener,
-    /// Ends accepting. The tasks that serve open links end with these.
+    /// A guard that stops accepting when the listener is dropped. The tasks that serve open links
+    /// keep running until those links close.
     _closing: DropGuard,
 }
 
@@ -127,33 +136,41 @@ impl Drop for SessionListener {
     }
 }
 
-/// Opens the port. Runs on the caller's runtime.
+/// Binds the master's session port and spawns the tasks that serve it on the caller's runtime.
+///
+/// Fails if the port or the private ROUTER socket cannot be bound, or if the proxy cannot connect
+/// to the ROUTER.
 pub(super) async fn listen(
     bind: &Address,
     limits: ConnectionLimits,
     violation_log: ViolationLog,
     dir: Arc<PrivateDirectory>,
 ) -> Result<Box<dyn Listener>, TransportError> {
-    let refuse = |source| TransportError::Address { address: bind.clone(), source };
+    let address_error = |source| TransportError::Address { address: bind.clone(), source };
     let (port, address) = proxy::bind(bind).await?;
-    let listener = TcpListener::from_std(port.try_clone().map_err(refuse)?).map_err(refuse)?;
-    let (private, router) = dir.listen().map_err(refuse)?;
+    let listener =
+        TcpListener::from_std(port.try_clone().map_err(address_error)?).map_err(address_error)?;
+
+    // Bind the ROUTER to a private unix socket.
+    let (private_listener, router_path) = dir.listen().map_err(address_error)?;
     let mut socket = RouterSocket::new();
     socket
-        .bind_listener(private)
+        .bind_listener(private_listener)
         .await
-        .map_err(|error| refuse(std::io::Error::other(error.to_string())))?;
+        .map_err(|error| address_error(std::io::Error::other(error.to_string())))?;
 
-    // It ends with the ROUTER, which ends with its last link.
-    let entered = inner::enter(&router, "DEALER", PROXY, "ROUTER").await;
-    let (stream, ahead) =
-        entered.map_err(|error| refuse(std::io::Error::other(error.to_string())))?;
-    let mux = Mux::new(stream, ahead);
+    // Connect the proxy to the ROUTER. This stream closes with the ROUTER, which closes with its
+    // last link.
+    let connected = inner::enter(&router_path, "DEALER", PROXY, "ROUTER").await;
+    let (stream, read_ahead) =
+        connected.map_err(|error| address_error(std::io::Error::other(error.to_string())))?;
+    let mux = Mux::new(stream, read_ahead);
+
     let closing = CancellationToken::new();
     let (accepted, links) = mpsc::channel(limits.connections_max.clamp(1, 1 << 16));
     let limiter = ConnectionLimiter::new(limits.clone(), violation_log.clone(), address.port());
 
-    let entrance = Arc::new(Entrance {
+    let session_proxy = Arc::new(Entrance {
         _dir: dir,
         mux,
         limits,
@@ -163,21 +180,24 @@ pub(super) async fn listen(
         arriving: Mutex::default(),
     });
 
+    // Start the ROUTER loop and the accept loop.
     let (sender, receiver) = socket.split();
-    tokio::spawn(route(sender, receiver, entrance.clone(), accepted, closing.clone()));
-    let serving = closing.clone();
-    tokio::spawn(proxy::accept(listener, limiter, closing.clone(), move |outer, peer, place| {
-        tokio::spawn(entrance.clone().serve(outer, peer, place));
+    tokio::spawn(route(sender, receiver, session_proxy.clone(), accepted, closing.clone()));
+    let listener_closing = closing.clone();
+    tokio::spawn(proxy::accept(listener, limiter, closing.clone(), move |tcp, peer, permit| {
+        tokio::spawn(session_proxy.clone().serve(tcp, peer, permit));
     }));
-    Ok(Box::new(SessionListener { address, links, port, _closing: serving.drop_guard() }))
+    Ok(Box::new(SessionListener { address, links, port, _closing: listener_closing.drop_guard() }))
 }
 
-/// The ROUTER's loop: opens and closes links, and gives each its messages. Ends with the last link
-/// after `closing`.
+/// Runs the ROUTER's receive loop. It creates and removes links as the ZMTP proxy reports
+/// connections, and passes each message to its link. New links are sent to `accepted`.
+///
+/// Returns once `closing` is cancelled and the last link has closed, or if the socket fails.
 async fn route(
     sender: RouterSendHalf,
     mut receiver: RouterRecvHalf,
-    entrance: Arc<Entrance>,
+    session_proxy: Arc<Entrance>,
     accepted: mpsc::Sender<Link>,
     closing: CancellationToken,
 ) {
@@ -201,29 +221,27 @@ async fn route(
         };
 
         match frames.as_slice() {
-            [_, from, body] => {
-                let link = number(from).and_then(|number| links.get(&number));
-                // A link whose receiver is dropped is about to be closed; its messages are
-                // discarded.
-                let _ = link.map(|link| link.send(own(body)));
+            // A data message: the proxy's identity, the connection id and the payload.
+            [_, id_frame, body] => {
+                if let Some(link) = number(id_frame).and_then(|id| links.get(&id)) {
+                    // If the link's receiver was dropped, the link is about to close, and the
+                    // message is discarded.
+                    let _ = link.send(own(body));
+                }
             }
-            [proxy, from, _, sign] => {
-                let Some(number) = number(from) else { continue };
-                if **sign == [OPENED] {
-                    let Some(flow) = entrance.arriving.lock().remove(&number) else { continue };
+            // A control message has an empty frame and a control code instead of the payload.
+            [proxy, id_frame, _, code] => {
+                let Some(id) = number(id_frame) else { continue };
+                if **code == [OPENED] {
+                    let Some(flow) = session_proxy.arriving.lock().remove(&id) else { continue };
                     let (messages, queue) = mpsc::unbounded_channel();
-                    let link = routed_link(
-                        flow,
-                        RoutingId { proxy: proxy.clone(), number: from.clone() },
-                        sender.clone(),
-                        queue,
-                    );
-
+                    let routing_id = RoutingId { proxy: proxy.clone(), number: id_frame.clone() };
+                    let link = routed_link(flow, routing_id, sender.clone(), queue);
                     if accepted.try_send(link).is_ok() {
-                        links.insert(number, messages);
+                        links.insert(id, messages);
                     }
-                } else if **sign == [CLOSED] {
-                    links.remove(&number);
+                } else if **code == [CLOSED] {
+                    links.remove(&id);
                 }
             }
             _ => tracing::error!(
@@ -234,7 +252,8 @@ async fn route(
     }
 }
 
-/// The master's end of a link.
+/// Builds the master's end of a session link, which sends through `router` and receives from
+/// `queue`.
 fn routed_link(
     flow: Arc<Flow>,
     routing_id: RoutingId,
@@ -254,6 +273,7 @@ fn routed_link(
     }
 }
 
+/// The sending half of a master's session link, which sends through the shared ROUTER socket.
 struct RoutedSender {
     flow: Arc<Flow>,
     routing_id: RoutingId,

@@ -1,13 +1,14 @@
-//! The sockets of the dialling side: one DEALER for all its sessions, and one SUB for all its
-//! subscriptions.
+//! The zeromq sockets of the dialling side: one DEALER for all of its sessions, and one SUB for all
+//! of its subscriptions.
 //!
-//! A minion has three connections, and a swarm thousands in one process. They are numbered as a
-//! master's are, and share one stream to their socket ([`super::mux`]): what comes for many at one
-//! time is read and written at once.
+//! A minion has three connections, and a swarm of simulated minions has thousands in one process.
+//! As on a master, the connections have ids and share one stream to their socket ([`super::mux`]),
+//! so messages for many connections are read and written in batches.
 //!
-//! **Invariants.** A socket is opened for the first connection that needs it, and ends with the
-//! transport and its last connection. One that broke ends its connections; the next one gets a new
-//! socket. What waits for a connection is bounded by its own window.
+//! A socket is opened for the first connection that needs it. It closes once the transport and the
+//! socket's last connection are gone. If a socket fails, its connections end, and the next
+//! connection gets a new socket. Each connection's flow-control window bounds the data queued for
+//! it.
 
 use super::frame::{READY_BYTES_MAX, control};
 use super::inner::{self, PrivateDirectory};
@@ -26,7 +27,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use zeromq::{DealerSendHalf, DealerSocket, Socket, SocketRecv, SocketSend, SubSocket, ZmqMessage};
 
-/// Who waits for the messages of each connection.
+/// The queues of incoming messages for all connections of one socket, by connection id.
 #[derive(Default)]
 struct Inboxes(Mutex<HashMap<Number, mpsc::UnboundedSender<Bytes>>>);
 
@@ -35,30 +36,33 @@ impl Inboxes {
         self.0.lock()
     }
 
-    /// Hands over what the ZMTP proxy says: a connection's number, and its message or the sign that
-    /// nothing more will come.
+    /// Dispatches one message from the ZMTP proxy. `frames` is a connection id followed by either a
+    /// payload for that connection, or a control message that closes the connection.
     fn deliver(&self, frames: &[Bytes]) {
-        let number = |frame: &Bytes| frame.as_ref().try_into().ok().map(Number::from_be_bytes);
+        let parse_id = |frame: &Bytes| frame.as_ref().try_into().ok().map(Number::from_be_bytes);
         match frames {
-            [from, message] => {
-                if let Some(inbox) =
-                    number(from).and_then(|number| self.lock().get(&number).cloned())
-                {
+            [id_frame, message] => {
+                let Some(id) = parse_id(id_frame) else { return };
+                let inbox = self.lock().get(&id).cloned();
+                if let Some(inbox) = inbox {
                     // Messages for a dropped link are discarded.
                     let _ = inbox.send(own(message));
                 }
             }
-            [from, _, sign] if **sign == [CLOSED] => {
-                number(from).and_then(|number| self.lock().remove(&number));
+            [id_frame, _, code] if **code == [CLOSED] => {
+                let Some(id) = parse_id(id_frame) else { return };
+                let removed = self.lock().remove(&id);
+                drop(removed);
             }
             _ => {}
         }
     }
 }
 
-/// A socket, and the connections that use it.
+/// A DEALER or SUB socket that all outgoing connections of a transport share. `S` is the socket's
+/// sending half, or `()` for SUB.
 pub(super) struct Shared<S> {
-    /// The stream to it.
+    /// The multiplexed stream from the ZMTP proxy to this socket.
     pub(super) mux: Mux,
     sender: S,
     numbers: AtomicU64,
@@ -67,33 +71,34 @@ pub(super) struct Shared<S> {
 }
 
 impl<S> Shared<S> {
-    /// Serves `receiver`, to which `mux` leads, until this is dropped or the mux ends.
+    /// Wraps the halves of a socket to which `mux` is connected. Spawns a task that dispatches the
+    /// messages from `receiver` until the returned value is dropped or the mux closes.
     fn new(mux: Mux, sender: S, receiver: impl SocketRecv + Send + 'static) -> Arc<Self> {
-        let end = CancellationToken::new();
+        let stop = CancellationToken::new();
         let inboxes = Arc::new(Inboxes::default());
-        let served = Served { inboxes: inboxes.clone(), over: mux.over().clone() };
-        tokio::spawn(serve(receiver, served, end.clone()));
-        Arc::new(Self { mux, sender, numbers: AtomicU64::new(0), inboxes, _end: end.drop_guard() })
+        let close_guard = Served { inboxes: inboxes.clone(), over: mux.over().clone() };
+        tokio::spawn(serve(receiver, close_guard, stop.clone()));
+        Arc::new(Self { mux, sender, numbers: AtomicU64::new(0), inboxes, _end: stop.drop_guard() })
     }
 
-    /// A new connection, and what will come for it.
+    /// Registers a new connection. Returns its id and the queue of its incoming messages.
     pub(super) fn connection(&self) -> (Number, mpsc::UnboundedReceiver<Bytes>) {
-        let number = self.numbers.fetch_add(1, Relaxed);
+        let connection_id = self.numbers.fetch_add(1, Relaxed);
         let (inbox, queue) = mpsc::unbounded_channel();
         let mut inboxes = self.inboxes.lock();
 
-        // One that comes after the end is over at once.
+        // If the mux has already closed, the sender is dropped, which closes the new queue.
         if !self.mux.over().is_cancelled() {
-            inboxes.insert(number, inbox);
+            inboxes.insert(connection_id, inbox);
         }
 
         drop(inboxes);
-        (number, queue)
+        (connection_id, queue)
     }
 }
 
-/// Tells all connections that a socket is not served any more, also if its task ends in another way
-/// than by returning.
+/// A guard that closes all connections of a socket when the socket's receive task ends, even if the
+/// task panics or is aborted.
 struct Served {
     inboxes: Arc<Inboxes>,
     over: CancellationToken,
@@ -107,32 +112,43 @@ impl Drop for Served {
     }
 }
 
-async fn serve(mut receiver: impl SocketRecv, served: Served, end: CancellationToken) {
+/// Passes each message from the socket to its connection's queue, until `stop` is cancelled, the
+/// mux closes or the socket fails.
+async fn serve(mut receiver: impl SocketRecv, close_guard: Served, stop: CancellationToken) {
     loop {
         let message = tokio::select! {
             message = receiver.recv() => message,
-            () = end.cancelled() => return,
-            () = served.over.cancelled() => return,
+            () = stop.cancelled() => return,
+            () = close_guard.over.cancelled() => return,
         };
         match message {
-            Ok(message) => served.inboxes.deliver(&message.into_vec()),
-            Err(error) => return tracing::error!(%error, "a socket failed"),
+            Ok(message) => close_guard.inboxes.deliver(&message.into_vec()),
+            Err(error) => {
+                tracing::error!(%error, "a socket failed");
+                return;
+            }
         }
     }
 }
 
-/// A queue to the task that owns the DEALER's sending half. A lock would pass to the next waiter,
-/// and a swarm's frozen minion would never release it. The windows of the sessions bound the queue.
+/// A queue to the task that owns the sending half of the DEALER socket. The sessions' flow-control
+/// windows bound the queue.
+///
+/// An async lock would not work here. It passes to the next waiter, and if that is a frozen minion
+/// of a simulated swarm, the lock is never released.
 pub(super) struct Dealer(mpsc::UnboundedSender<ZmqMessage>);
 
 impl Dealer {
-    fn new(mut socket: DealerSendHalf, over: CancellationToken) -> Self {
+    /// Spawns the task that sends queued messages on `socket`. The task cancels `mux_closed` when
+    /// it ends.
+    fn new(mut socket: DealerSendHalf, mux_closed: CancellationToken) -> Self {
         let (queue, mut waiting) = mpsc::unbounded_channel();
         tokio::spawn(async move {
-            let _over = over.drop_guard();
+            let _close_on_exit = mux_closed.drop_guard();
             while let Some(message) = waiting.recv().await {
                 if let Err(error) = socket.send(message).await {
-                    return tracing::debug!(%error, "the session socket takes nothing more");
+                    tracing::debug!(%error, "the session socket takes nothing more");
+                    return;
                 }
             }
         });
@@ -141,22 +157,23 @@ impl Dealer {
 }
 
 impl Shared<Dealer> {
-    /// Sends `message` to the connection `number`; false if the socket is over.
-    pub(super) fn send(&self, number: Number, message: Bytes) -> bool {
-        let mut addressed = ZmqMessage::from(Bytes::copy_from_slice(&number.to_be_bytes()));
+    /// Queues `message` for the given connection. Returns `false` if the socket has closed.
+    pub(super) fn send(&self, connection_id: Number, message: Bytes) -> bool {
+        let mut addressed = ZmqMessage::from(Bytes::copy_from_slice(&connection_id.to_be_bytes()));
         addressed.push_back(message);
         self.sender.0.send(addressed).is_ok()
     }
 }
 
-/// A socket, or why there is none. Opened by a task of its own: the caller may be frozen or give
-/// up.
+/// A cloneable future that yields an open socket or an error message. A separate task opens the
+/// socket, because the caller may be frozen or may stop waiting.
 type Opening<S> = Awaited<BoxFuture<'static, Result<Arc<Shared<S>>, String>>>;
 
 /// A socket that is opened when it is needed.
 type LazySocket<S> = Mutex<Option<Opening<S>>>;
 
-/// The sockets of one transport.
+/// The DEALER and SUB sockets for one transport's outgoing connections. Each is opened on first
+/// use.
 pub(super) struct Sockets {
     dir: Arc<PrivateDirectory>,
     dealer: LazySocket<Dealer>,
@@ -164,74 +181,82 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    /// None yet; they will be bound in `dir`.
+    /// Creates the holder without opening a socket. The sockets will be bound in `dir`.
     pub(super) fn new(dir: Arc<PrivateDirectory>) -> Self {
         Self { dir, dealer: LazySocket::default(), subscriber: LazySocket::default() }
     }
 
-    /// The DEALER.
+    /// Returns the DEALER socket for sessions, and opens it if necessary. Fails if it cannot be
+    /// opened.
     pub(super) async fn dealer(&self) -> Result<Arc<Shared<Dealer>>, String> {
         get_or_open(&self.dealer, || open_dealer(self.dir.clone())).await
     }
 
-    /// The SUB.
+    /// Returns the SUB socket for subscriptions, and opens it if necessary. Fails if it cannot be
+    /// opened.
     pub(super) async fn subscriber(&self) -> Result<Arc<Shared<()>>, String> {
         get_or_open(&self.subscriber, || open_subscriber(self.dir.clone())).await
     }
 }
 
-fn get_or_open<S, F>(place: &LazySocket<S>, open: impl FnOnce() -> F) -> Opening<S>
+/// Returns a future for the socket in `slot`. Calls `open` for a new socket if the slot is empty,
+/// or if its socket failed to open or has closed.
+fn get_or_open<S, F>(slot: &LazySocket<S>, open: impl FnOnce() -> F) -> Opening<S>
 where
     S: Send + Sync + 'static,
     F: Future<Output = std::io::Result<Arc<Shared<S>>>> + Send + 'static,
 {
-    let mut place = place.lock();
-    let is_over = |opened: &Result<Arc<Shared<S>>, _>| {
+    let mut slot = slot.lock();
+    let is_unusable = |opened: &Result<Arc<Shared<S>>, _>| {
         opened.as_ref().map_or(true, |socket| socket.mux.over().is_cancelled())
     };
-    match &*place {
-        Some(opening) if !opening.peek().is_some_and(is_over) => opening.clone(),
+    match &*slot {
+        Some(opening) if !opening.peek().is_some_and(is_unusable) => opening.clone(),
         _ => {
             let task = tokio::spawn(open());
             let opening = async move {
                 task.await.map_err(Error::other).flatten().map_err(|error| error.to_string())
             };
-            place.insert(opening.boxed().shared()).clone()
+            slot.insert(opening.boxed().shared()).clone()
         }
     }
 }
 
+/// Binds a DEALER socket in `dir` and connects the ZMTP proxy to it.
 async fn open_dealer(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<Shared<Dealer>>> {
-    let (private, path) = dir.listen()?;
+    let (private_listener, path) = dir.listen()?;
     let mut socket = DealerSocket::new();
-    socket.bind_listener(private).await.map_err(Error::other)?;
-    let (stream, ahead) =
+    socket.bind_listener(private_listener).await.map_err(Error::other)?;
+    let (stream, read_ahead) =
         inner::enter(&path, "ROUTER", &[], "DEALER").await.map_err(Error::other)?;
 
-    // A message that comes through shows that the socket has taken the connection.
+    // Pass one message through, to be sure that the socket has accepted the connection before it
+    // stops listening.
     write_all(&stream, &mut control(OPENED)).await.map_err(Error::other)?;
     socket.recv().await.map_err(Error::other)?;
     socket.unbind_all().await;
-    let mux = Mux::new(stream, ahead);
+    let mux = Mux::new(stream, read_ahead);
     let (sender, receiver) = socket.split();
     let dealer = Dealer::new(sender, mux.over().clone());
     Ok(Shared::new(mux, dealer, receiver))
 }
 
+/// Binds a SUB socket in `dir` and connects the ZMTP proxy to it.
 async fn open_subscriber(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<Shared<()>>> {
-    let (private, path) = dir.listen()?;
+    let (private_listener, path) = dir.listen()?;
     let mut socket = SubSocket::new();
     socket.subscribe("").await.map_err(Error::other)?;
-    socket.bind_listener(private).await.map_err(Error::other)?;
-    let (stream, ahead) = inner::enter(&path, "PUB", &[], "SUB").await.map_err(Error::other)?;
+    socket.bind_listener(private_listener).await.map_err(Error::other)?;
+    let (stream, read_ahead) =
+        inner::enter(&path, "PUB", &[], "SUB").await.map_err(Error::other)?;
 
-    // Its subscription shows that the socket has taken the connection; it goes no further than
-    // this.
-    let mut reader = FrameReader::resume(&stream, ahead, READY_BYTES_MAX);
+    // The SUB's subscription message shows that it has accepted the connection. That message is not
+    // forwarded.
+    let mut reader = FrameReader::resume(&stream, read_ahead, READY_BYTES_MAX);
     reader.next().await.map_err(Error::other)?;
-    let ahead = reader.into_buffer();
+    let read_ahead = reader.into_buffer();
     socket.unbind_all().await;
-    let mux = Mux::new(stream, ahead);
+    let mux = Mux::new(stream, read_ahead);
     Ok(Shared::new(mux, (), socket))
 }
 
@@ -241,7 +266,8 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    /// What comes next, which must not take for ever.
+    /// Returns the next message from `queue`, or `None` if the queue is closed. Panics after 20
+    /// seconds.
     async fn next(queue: &mut mpsc::UnboundedReceiver<Bytes>) -> Option<Bytes> {
         tokio::time::timeout(Duration::from_secs(20), queue.recv()).await.expect("something comes")
     }
@@ -254,8 +280,8 @@ mod tests {
 
         let (one, mut first) = socket.connection();
         let (other, mut second) = socket.connection();
-        for (number, body) in [(one, "a"), (other, "b"), (one, "c")] {
-            socket.mux.sender(number).send(message(body.as_bytes())).expect("it is carried");
+        for (connection_id, body) in [(one, "a"), (other, "b"), (one, "c")] {
+            socket.mux.sender(connection_id).send(message(body.as_bytes())).expect("it is carried");
         }
 
         socket.mux.sender(one).send(control(CLOSED)).expect("it is carried");

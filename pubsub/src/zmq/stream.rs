@@ -1,5 +1,5 @@
-//! Frames over a TCP or a unix stream, read and written through a shared reference, so that one
-//! task does both.
+//! Reads and writes ZMTP frames on a TCP or unix stream. All operations take a shared reference to
+//! the stream, so one task can read and write concurrently.
 
 use super::frame::{
     Frame, FrameError, GREETING_BYTES, check_greeting, check_ready, greeting, missing, ready,
@@ -12,24 +12,28 @@ use std::io::{Error, ErrorKind, IoSlice};
 use tokio::io::Interest;
 use tokio::net::{TcpStream, UnixStream};
 
-/// Least and most bytes that are reserved for one read. A stranger's announced length is believed
-/// as it arrives, not before. Most frames fit into the least, which is little enough for the
-/// system's allocator to keep at hand.
+/// The minimum and maximum number of bytes reserved for one read.
+///
+/// The maximum makes the buffer grow only as data arrives, whatever length a peer announces. Most
+/// frames fit into the minimum, which is small enough for the system allocator's fast cache.
 const READ_BYTES: std::ops::Range<usize> = 1_000..32 * 1024;
 
-/// A stream socket.
+/// The non-blocking I/O operations that TCP and unix streams have in common.
 pub(super) trait Stream: Send + Sync {
     /// Waits until a read may succeed.
     fn readable(&self) -> impl Future<Output = std::io::Result<()>> + Send;
     /// Waits until a write may succeed.
     fn writable(&self) -> impl Future<Output = std::io::Result<()>> + Send;
-    /// Reads what is there.
+    /// Appends the available bytes to `buffer` without blocking, and returns their number. Zero
+    /// means that the peer has closed the stream.
     fn try_read(&self, buffer: &mut BytesMut) -> std::io::Result<usize>;
-    /// Writes what fits.
+    /// Writes as much of `slices` as possible without blocking, and returns the number of bytes
+    /// written.
     fn try_write(&self, slices: &[IoSlice<'_>]) -> std::io::Result<usize>;
 }
 
-/// Both sockets have the same methods and no trait for them.
+/// Implements `Stream` for a tokio socket type. The TCP and unix types have the same methods, but
+/// no common trait.
 macro_rules! stream {
     ($socket:ty) => {
         impl Stream for $socket {
@@ -40,19 +44,25 @@ macro_rules! stream {
                 <$socket>::writable(self).await
             }
             fn try_read(&self, buffer: &mut BytesMut) -> std::io::Result<usize> {
-                let (room, mut taken) = (buffer.capacity() - buffer.len(), None);
+                let spare_capacity = buffer.capacity() - buffer.len();
+                let mut bytes_read = None;
                 let outcome = self.try_io(Interest::READABLE, || {
                     let len = self.try_read_buf(buffer)?;
-                    taken = Some(len);
-                    // There was room for more: nothing is left. Said this way, the next look does
-                    // not ask the system again.
-                    if (1..room).contains(&len) {
+                    bytes_read = Some(len);
+
+                    // A read that did not fill the buffer has drained the socket. Reporting
+                    // `WouldBlock` clears tokio's readiness flag, which saves a system call.
+                    if (1..spare_capacity).contains(&len) {
                         Err(ErrorKind::WouldBlock.into())
                     } else {
                         Ok(())
                     }
                 });
-                taken.map_or_else(|| Err(outcome.err().unwrap_or(ErrorKind::WouldBlock.into())), Ok)
+
+                match bytes_read {
+                    Some(len) => Ok(len),
+                    None => Err(outcome.err().unwrap_or(ErrorKind::WouldBlock.into())),
+                }
             }
             fn try_write(&self, slices: &[IoSlice<'_>]) -> std::io::Result<usize> {
                 self.try_write_vectored(slices)
@@ -63,21 +73,22 @@ macro_rules! stream {
 stream!(TcpStream);
 stream!(UnixStream);
 
-/// Why a stream is over.
+/// The reason why a ZMTP stream ended.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StreamError {
-    /// The other side closed it.
+    /// The peer closed the connection.
     #[error("the other side closed the connection")]
     Closed,
-    /// The system reports a fault.
+    /// The operating system reported an I/O error.
     #[error("{0}")]
     Io(#[from] Error),
-    /// The other side broke the protocol.
+    /// The peer violated the protocol.
     #[error("{0}")]
     Frame(#[from] FrameError),
 }
 
-/// Reads frames. Holds no buffer while nothing is under way.
+/// A reader of ZMTP frames on a stream. It releases its buffer whenever it waits with no partial
+/// frame in it.
 pub(super) struct FrameReader<'a, S> {
     stream: &'a S,
     buffer: BytesMut,
@@ -86,38 +97,42 @@ pub(super) struct FrameReader<'a, S> {
 }
 
 impl<'a, S: Stream> FrameReader<'a, S> {
-    /// Reads frames whose body has `body_bytes_max` bytes at most.
+    /// Creates a reader that rejects frames with a body of more than `body_bytes_max` bytes.
     pub(super) fn new(stream: &'a S, body_bytes_max: usize) -> Self {
         Self::resume(stream, BytesMut::new(), body_bytes_max)
     }
 
-    /// Gives up the stream and keeps what was read ahead, for a reader elsewhere.
+    /// Consumes the reader and returns the bytes that it has read ahead. Pass them to
+    /// [`Self::resume`] to continue reading the stream.
     pub(super) fn into_buffer(self) -> BytesMut {
         self.buffer
     }
 
-    /// Goes on with what another reader had read ahead.
+    /// Creates a reader that first consumes `buffer`, the bytes that an earlier reader had read
+    /// ahead.
     pub(super) fn resume(stream: &'a S, buffer: BytesMut, body_bytes_max: usize) -> Self {
         Self { stream, buffer, body_bytes_max, read_bytes_min: READ_BYTES.start }
     }
 
-    /// Reads as much at once as there may be: many share the stream.
+    /// Makes every read use the largest buffer size. This suits a stream that many connections
+    /// share.
     pub(super) fn greedy(self) -> Self {
         Self { read_bytes_min: READ_BYTES.end, ..self }
     }
 
-    /// Bodies may have `body_bytes_max` bytes from the next look on.
+    /// Sets the maximum size of a frame's body, starting with the next frame that is parsed.
     pub(super) fn widen(&mut self, body_bytes_max: usize) {
         self.body_bytes_max = body_bytes_max;
     }
 
-    /// The next frame. Cancel safe.
+    /// Returns the next frame. Fails if the stream ends or the frame is invalid or too large.
+    /// Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Frame, StreamError> {
         self.next_with_progress(|_| {}).await
     }
 
-    /// Returns the next frame, and tells `progress` how many of its bytes have arrived before each
-    /// wait. Cancel safe.
+    /// Returns the next frame, like [`Self::next`]. Before each wait, calls `progress` with the
+    /// number of the frame's bytes that have arrived. Cancel safe.
     pub(super) async fn next_with_progress(
         &mut self,
         progress: impl Fn(usize),
@@ -127,12 +142,12 @@ impl<'a, S: Stream> FrameReader<'a, S> {
                 return Ok(frame);
             }
             progress(self.buffer.len());
-            let missing = missing(&self.buffer, self.body_bytes_max);
-            self.read(missing).await?;
+            let needed = missing(&self.buffer, self.body_bytes_max);
+            self.read(needed).await?;
         }
     }
 
-    /// The other side's greeting. Cancel safe.
+    /// Reads and checks the peer's ZMTP greeting. Cancel safe.
     async fn greeting(&mut self) -> Result<(), StreamError> {
         loop {
             if let Some(bytes) = self.buffer.first_chunk::<GREETING_BYTES>() {
@@ -144,8 +159,10 @@ impl<'a, S: Stream> FrameReader<'a, S> {
         }
     }
 
-    /// Reads something.
-    async fn read(&mut self, wanted: usize) -> Result<(), StreamError> {
+    /// Waits for at least one more byte and appends the available bytes to the buffer. `size_hint`
+    /// is the number of bytes that the caller expects.
+    async fn read(&mut self, size_hint: usize) -> Result<(), StreamError> {
+        // Release an empty buffer, so that an idle connection holds no memory.
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
         }
@@ -153,7 +170,7 @@ impl<'a, S: Stream> FrameReader<'a, S> {
         loop {
             tokio::task::consume_budget().await;
             self.stream.readable().await?;
-            self.buffer.reserve(wanted.clamp(self.read_bytes_min, READ_BYTES.end));
+            self.buffer.reserve(size_hint.clamp(self.read_bytes_min, READ_BYTES.end));
 
             match self.stream.try_read(&mut self.buffer) {
                 Ok(0) => return Err(StreamError::Closed),
@@ -165,8 +182,10 @@ impl<'a, S: Stream> FrameReader<'a, S> {
     }
 }
 
-/// Writes all of `bytes`, which keeps what is not written yet: a write that was given up may be
-/// taken up again.
+/// Writes all of `bytes` to `stream`.
+///
+/// Written bytes are removed from `bytes`, so a cancelled write can be resumed by calling this
+/// function again.
 pub(super) async fn write_all<S: Stream>(stream: &S, bytes: &mut Bytes) -> Result<(), StreamError> {
     while !bytes.is_empty() {
         tokio::task::consume_budget().await;
@@ -180,10 +199,11 @@ pub(super) async fn write_all<S: Stream>(stream: &S, bytes: &mut Bytes) -> Resul
     Ok(())
 }
 
-/// Pieces that one write takes.
+/// The maximum number of buffers that one vectored write sends.
 const WRITE_SLICES: usize = 128;
 
-/// Writes what the other side takes now of the first `pieces`, and removes that.
+/// Waits until `stream` is writable and performs one vectored write from the front of `pieces`.
+/// Removes the written bytes from `pieces`.
 pub(super) async fn write_some<S: Stream>(
     stream: &S,
     pieces: &mut VecDeque<Bytes>,
@@ -198,6 +218,7 @@ pub(super) async fn write_some<S: Stream>(
         Err(error) => return Err(error.into()),
     };
 
+    // Remove the written bytes. The last piece may be only partly written.
     while let Some(piece) = pieces.front_mut() {
         if written < piece.len() {
             piece.advance(written);
@@ -210,18 +231,20 @@ pub(super) async fn write_some<S: Stream>(
     Ok(())
 }
 
-/// Greets and makes ready: this side is a socket of type `ours` (with `identity`), the other has to
-/// be of type `theirs` and without identity.
+/// Performs the ZMTP handshake by exchanging greetings and READY commands. This side announces the
+/// socket type `our_type` and `identity`.
+///
+/// Fails unless the peer announces the socket type `their_type` and no identity.
 pub(super) async fn shake_hands<S: Stream>(
     reader: &mut FrameReader<'_, S>,
-    ours: &'static str,
+    our_type: &'static str,
     identity: &[u8],
-    theirs: &'static str,
+    their_type: &'static str,
 ) -> Result<(), StreamError> {
     write_all(reader.stream, &mut Bytes::copy_from_slice(&greeting())).await?;
     reader.greeting().await?;
-    write_all(reader.stream, &mut ready(ours, identity).into()).await?;
-    let answer = reader.next().await?;
-    check_ready(&answer, theirs)?;
+    write_all(reader.stream, &mut ready(our_type, identity).into()).await?;
+    let peer_ready = reader.next().await?;
+    check_ready(&peer_ready, their_type)?;
     Ok(())
 }

@@ -1,9 +1,9 @@
-//! A subscription (4505), the minion's side: all of them over one SUB ([`super::shared`]), each a
-//! connection of its own behind the ZMTP proxy.
+//! The minion's side of a subscription to a master's fan-out (port 4505). Each subscription has its
+//! own TCP connection at the ZMTP proxy, and all share one SUB socket behind the proxy.
 //!
-//! The SUB subscribes to everything; the ZMTP proxy keeps that to itself and shows the master the
-//! capability instead. The subscription is established when the master's ZMTP proxy says so with an
-//! empty frame.
+//! The SUB socket subscribes to everything, but the proxy does not forward that. Instead, it sends
+//! the master the minion's capability, a single-use secret, as the topic. The master's proxy
+//! confirms the subscription with an empty frame, the welcome.
 
 use super::frame::{FrameError, READY_BYTES_MAX, control, message};
 use super::limits::ConnectionLimits;
@@ -20,10 +20,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpStream;
 
-/// First byte of a subscription in ZMTP 3.0.
+/// The first byte of a subscription message in ZMTP 3.0.
 pub(super) const SUBSCRIBE: u8 = 1;
 
-/// Subscribes to a master's fan-out.
+/// Subscribes to the fan-out of the master at `address`, presenting `capability`.
+///
+/// Fails if the master cannot be reached, rejects the capability, or does not confirm the
+/// subscription within the handshake timeout.
 pub(super) async fn subscribe(
     address: &Address,
     capability: Capability,
@@ -31,17 +34,20 @@ pub(super) async fn subscribe(
     violation_log: ViolationLog,
     sockets: &Sockets,
 ) -> Result<Box<dyn LinkReceiver>, TransportError> {
-    let called = Called::default();
-    let opening = open(address, capability, &violation_log, sockets, &called, limits);
-    proxy::in_time(address, limits.handshake_timeout, &violation_log, &called, opening).await
+    let reached_address = Called::default();
+    let opening = open(address, capability, &violation_log, sockets, &reached_address, limits);
+    proxy::in_time(address, limits.handshake_timeout, &violation_log, &reached_address, opening)
+        .await
 }
 
+/// Connects to a master's fan-out, presents `capability`, waits for the confirmation and starts the
+/// relay task. The caller applies the overall timeout.
 async fn open(
     address: &Address,
     capability: Capability,
     violation_log: &ViolationLog,
     sockets: &Sockets,
-    called: &Called,
+    reached_address: &Called,
     limits: &ConnectionLimits,
 ) -> Result<Box<dyn LinkReceiver>, TransportError> {
     let peer = address.to_string();
@@ -49,22 +55,26 @@ async fn open(
         peer: peer.clone(),
         cause: cause.to_string(),
     };
-    let outer = proxy::connect(address, limits).await?;
-    let master = called.reached(&outer)?;
-    let blame = |error: StreamError| {
+
+    // Connect, and check that the peer is a PUB socket.
+    let tcp = proxy::connect(address, limits).await?;
+    let master = reached_address.reached(&tcp)?;
+    let record_violation = |error: StreamError| {
         violation_log.ended(master.ip(), master.port(), &error.into());
     };
-    let mut reader = FrameReader::new(&outer, READY_BYTES_MAX);
+    let mut reader = FrameReader::new(&tcp, READY_BYTES_MAX);
     if let Err(error) = shake_hands(&mut reader, "SUB", &[], "PUB").await {
-        let refused = closed(&error);
-        blame(error);
-        return Err(refused);
+        let failure = closed(&error);
+        record_violation(error);
+        return Err(failure);
     }
 
-    let mut key = vec![SUBSCRIBE];
-    key.extend_from_slice(&capability.0);
-    write_all(&outer, &mut message(&key)).await.map_err(|error| closed(&error))?;
+    // Send the capability as the subscription's topic.
+    let mut subscription = vec![SUBSCRIBE];
+    subscription.extend_from_slice(&capability.0);
+    write_all(&tcp, &mut message(&subscription)).await.map_err(|error| closed(&error))?;
 
+    // The master confirms with an empty frame, or rejects by closing the connection.
     let welcome = match reader.next().await {
         Ok(welcome) => welcome,
         Err(StreamError::Closed) => {
@@ -74,25 +84,29 @@ async fn open(
             ));
         }
         Err(error) => {
-            let refused = closed(&error);
-            blame(error);
-            return Err(refused);
+            let failure = closed(&error);
+            record_violation(error);
+            return Err(failure);
         }
     };
 
     if welcome.command || welcome.more || !welcome.body().is_empty() {
         let cause = "its first frame is no welcome".into();
-        blame(FrameError::Command.into());
+        record_violation(FrameError::Command.into());
         return Err(TransportError::Protocol { peer, cause });
     }
 
-    let outer_ahead = reader.into_buffer();
+    // Register with the SUB socket that all subscriptions share, and relay frames to it in the
+    // background.
+    let read_ahead = reader.into_buffer();
     let socket = sockets.subscriber().await.map_err(|error| closed(&error))?;
-    let (number, queue) = socket.connection();
+    let (connection_id, queue) = socket.connection();
     let flow = Flow::new(peer.clone());
     tokio::spawn(relay(
-        (outer, outer_ahead),
-        (socket, number),
+        tcp,
+        read_ahead,
+        socket,
+        connection_id,
         flow.clone(),
         violation_log.clone(),
         master,
@@ -102,35 +116,47 @@ async fn open(
     Ok(Box::new(Inbox { flow, queue, _guard: guard }))
 }
 
-/// Carries frames from the master to the SUB until either end is gone. One whose frames are not
-/// taken stops the reading from TCP, and then the master cuts this subscriber off: that is the
-/// bound.
+/// Forwards broadcast frames from the master's TCP connection to the SUB socket, until the
+/// connection ends or the subscription is dropped.
+///
+/// If the application does not receive its frames, this task stops reading from TCP, and the master
+/// eventually disconnects the subscriber. That bounds the memory used on this side.
 async fn relay(
-    (outer, ahead): (TcpStream, BytesMut),
-    (socket, number): (Arc<Shared<()>>, Number),
+    tcp: TcpStream,
+    read_ahead: BytesMut,
+    socket: Arc<Shared<()>>,
+    connection_id: Number,
     flow: Arc<Flow>,
     violation_log: ViolationLog,
     master: SocketAddr,
 ) {
-    let inward = socket.mux.sender(number);
+    let to_socket = socket.mux.sender(connection_id);
     let reason = tokio::select! {
-        reason = carry(FrameReader::resume(&outer, ahead, FANOUT_FRAME_BYTES_MAX), inward, &flow) => reason,
+        reason = carry(
+            FrameReader::resume(&tcp, read_ahead, FANOUT_FRAME_BYTES_MAX),
+            to_socket,
+            &flow,
+        ) => reason,
         () = flow.dropped() => CutReason::Dropped,
     };
-    drop(outer);
+
+    drop(tcp);
     violation_log.ended(master.ip(), master.port(), &reason);
     flow.end(&reason);
 
-    // It fails if the socket behind is gone, which is no loss.
-    let _ = inward.send(control(CLOSED));
+    // This fails only if the SUB socket is gone, and then it needs no notification.
+    let _ = to_socket.send(control(CLOSED));
 
-    // The last frames are on their way through the socket.
+    // The last frames may still be passing through the socket, so keep it open until the
+    // subscription is dropped.
     flow.dropped().await;
 }
 
+/// Validates each frame from the master and forwards it to the SUB socket, within the inbound
+/// window. Returns the reason why the connection ended.
 async fn carry(
     mut frames: FrameReader<'_, TcpStream>,
-    inward: MuxSender<'_>,
+    to_socket: MuxSender<'_>,
     flow: &Flow,
 ) -> CutReason {
     loop {
@@ -139,6 +165,7 @@ async fn carry(
             Err(error) => return error.into(),
         };
 
+        // Only the welcome may be empty, so a second empty frame violates the protocol.
         let frame = match frame.whole_message() {
             Ok(frame) if frame.body().is_empty() => {
                 return StreamError::from(FrameError::Command).into();
@@ -150,7 +177,7 @@ async fn carry(
         if let Err(reason) = flow.admit(frame.body().len()).await {
             return reason;
         }
-        if let Err(error) = inward.send(frame.raw) {
+        if let Err(error) = to_socket.send(frame.raw) {
             return CutReason::Failed(error);
         }
     }

@@ -1,5 +1,5 @@
-//! One subscriber's connection at the fan-out's ZMTP proxy: lets it in on a capability, and carries
-//! frames to it from its queue.
+//! The task that serves one subscriber's connection to a master's fan-out. It admits the subscriber
+//! if its capability is valid, and then writes the frames from the subscriber's queue to it.
 
 use super::frame::{FrameError, READY_BYTES_MAX};
 use super::limiter::Permit;
@@ -16,21 +16,21 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-/// One connection, from accept to end.
-pub(super) async fn serve(hub: Arc<Hub>, outer: TcpStream, peer: SocketAddr, mut place: Permit) {
-    let within = hub.limits.handshake_timeout;
-    let cut = place.cut();
+/// Serves one accepted connection to the fan-out until it ends, and records why it ended.
+pub(super) async fn serve(hub: Arc<Hub>, tcp: TcpStream, peer: SocketAddr, mut permit: Permit) {
+    let timeout = hub.limits.handshake_timeout;
+    let eviction = permit.cut();
     let admitted = tokio::select! {
-        admitted = tokio::time::timeout(within, admit(&hub, &outer)) => {
-            admitted.unwrap_or(Err(CutReason::TimedOut(within.as_millis())))
+        admitted = tokio::time::timeout(timeout, admit(&hub, &tcp)) => {
+            admitted.unwrap_or(Err(CutReason::TimedOut(timeout.as_millis())))
         }
-        () = cut.cancelled() => Err(CutReason::Crowded),
+        () = eviction.cancelled() => Err(CutReason::Crowded),
     };
 
     let reason = match admitted {
         Ok(admitted) => {
-            place.prove();
-            attend(&hub, &outer, admitted).await
+            permit.prove();
+            attend(&hub, &tcp, admitted).await
         }
         Err(reason) => reason,
     };
@@ -39,14 +39,14 @@ pub(super) async fn serve(hub: Arc<Hub>, outer: TcpStream, peer: SocketAddr, mut
     tracing::debug!(%peer, %reason, "a subscriber's connection ended");
 }
 
-/// A connection that showed a good capability.
+/// A subscriber that has presented a valid capability.
 struct Admitted {
     _ticket: Ticket,
     revoked: CancellationToken,
     registration: Registration,
 }
 
-/// A capability in use; forgotten with its connection.
+/// A guard that removes a used capability from the fan-out when its connection ends.
 struct Ticket {
     hub: Arc<Hub>,
     capability: Capability,
@@ -58,44 +58,52 @@ impl Drop for Ticket {
     }
 }
 
-/// Handshake, capability, and a queue of its own once the PUB reader is connected.
-async fn admit(hub: &Arc<Hub>, outer: &TcpStream) -> Result<Admitted, CutReason> {
-    proxy::tune(outer, &hub.limits.congestion).map_err(|error| CutReason::Failed(error.into()))?;
-    let mut reader = FrameReader::new(outer, READY_BYTES_MAX);
+/// Performs the ZMTP handshake with a subscriber and redeems its capability. Registers a queue for
+/// it once the PUB reader is connected.
+async fn admit(hub: &Arc<Hub>, tcp: &TcpStream) -> Result<Admitted, CutReason> {
+    proxy::tune(tcp, &hub.limits.congestion).map_err(|error| CutReason::Failed(error.into()))?;
+    let mut reader = FrameReader::new(tcp, READY_BYTES_MAX);
     shake_hands(&mut reader, "PUB", &[], "SUB").await?;
+
+    // The first message must be a subscription with the capability as its topic, and nothing may
+    // follow it.
     let first = reader.next().await?.whole_message().map_err(StreamError::from)?;
     let key = first.body().strip_prefix(&[SUBSCRIBE]).and_then(|key| key.try_into().ok());
     let capability = Capability(key.ok_or(StreamError::Frame(FrameError::Subscription))?);
     let revoked = hub.redeem(capability)?;
-    let ticket = Ticket { hub: hub.clone(), capability };
+    let capability_guard = Ticket { hub: hub.clone(), capability };
     if !reader.into_buffer().is_empty() {
         return Err(StreamError::Frame(FrameError::Subscription).into());
     }
 
-    let mut in_force = hub.in_force.subscribe();
-    if in_force.wait_for(|in_force| *in_force).await.is_err() {
+    // The queue only gets every frame once the PUB reader's own subscription is in effect.
+    let mut reader_subscribed = hub.in_force.subscribe();
+    if reader_subscribed.wait_for(|subscribed| *subscribed).await.is_err() {
         return Err(CutReason::Dropped);
     }
 
-    Ok(Admitted { _ticket: ticket, revoked, registration: Subscribers::join(hub) })
+    Ok(Admitted { _ticket: capability_guard, revoked, registration: Subscribers::join(hub) })
 }
 
-/// Carries frames until the connection ends.
-async fn attend(hub: &Hub, outer: &TcpStream, admitted: Admitted) -> CutReason {
+/// Writes queued frames to an admitted subscriber until its connection ends, and returns the
+/// reason.
+async fn attend(hub: &Hub, tcp: &TcpStream, admitted: Admitted) -> CutReason {
     let Admitted { _ticket, revoked, registration } = admitted;
 
-    // A peer that takes nothing is cut after one to two of these, however little waits for it.
-    let mut looks = tokio::time::interval(hub.limits.stall_timeout);
-    looks.reset();
+    // A subscriber that accepts no bytes between two ticks is disconnected, however short its queue
+    // is. This takes one to two stall timeouts.
+    let mut stall_timer = tokio::time::interval(hub.limits.stall_timeout);
+    stall_timer.reset();
 
-    let mut stuck = None;
+    let mut written_at_last_tick = None;
     loop {
+        // Write whatever the connection accepts now, and stop if the queue was closed.
         tokio::task::consume_budget().await;
-        let now = match registration.flush(outer) {
-            Ok(now) => now,
+        let status = match registration.flush(tcp) {
+            Ok(status) => status,
             Err(error) => return error.into(),
         };
-        match now.end {
+        match status.end {
             Some(QueueEnd::Evicted) => return CutReason::Evicted,
             Some(QueueEnd::Gapped) => return CutReason::Gapped,
             None => {}
@@ -106,33 +114,34 @@ async fn attend(hub: &Hub, outer: &TcpStream, admitted: Admitted) -> CutReason {
             () = revoked.cancelled() => return CutReason::Revoked,
             // The queue may be closed while the connection accepts no bytes.
             () = registration.queue().rung() => {}
-            writable = outer.writable(), if now.waits => {
+            writable = tcp.writable(), if status.waits => {
                 if let Err(error) = writable {
                     return StreamError::from(error).into();
                 }
             }
-            _ = looks.tick() => {
-                let now = registration.queue().status();
-                let written = now.waits.then_some(now.written);
-                if written.is_some() && written == stuck {
+            _ = stall_timer.tick() => {
+                let status = registration.queue().status();
+                let written = status.waits.then_some(status.written);
+                if written.is_some() && written == written_at_last_tick {
                     return CutReason::Evicted;
                 }
-                stuck = written;
+                written_at_last_tick = written;
             }
-            // A subscriber has nothing more to say: it is here to be noticed when it leaves.
-            error = silence(outer) => return error.into(),
+            // A subscriber must not send anything more. Reading also detects that it has left.
+            error = silence(tcp) => return error.into(),
         }
     }
 }
 
-/// Waits until the other side closes, or says something, which it must not.
-async fn silence(outer: &TcpStream) -> StreamError {
+/// Waits until the subscriber closes the connection or sends data, which violates the protocol.
+/// Returns the corresponding error.
+async fn silence(tcp: &TcpStream) -> StreamError {
     loop {
-        if let Err(error) = outer.readable().await {
+        if let Err(error) = tcp.readable().await {
             return error.into();
         }
 
-        match outer.try_read(&mut [0; 1]) {
+        match tcp.try_read(&mut [0; 1]) {
             Ok(0) => return StreamError::Closed,
             Ok(_) => return FrameError::Command.into(),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}

@@ -1,10 +1,10 @@
-//! Connections that the ZMTP proxy refused or cut: counters by reason, and a small table that names
-//! the offenders.
+//! Records the connections that the ZMTP proxy refused or closed. It has counters by reason, and a
+//! small table of the offending addresses.
 //!
-//! **Invariants.** Whatever strangers do, this costs a fixed amount of memory and a few log lines a
-//! second: the table has [`OFFENDERS_MAX`] rows, and a new offender takes the place of the one with
-//! the fewest violations, so that those who matter stay. What has no row is still counted among the
-//! others.
+//! Whatever peers do, this costs a fixed amount of memory and a few log lines per second. The table
+//! has at most [`OFFENDERS_MAX`] rows. A new offender replaces the one with the fewest violations,
+//! so the worst offenders stay. Violations that lose their row are still counted, in a common
+//! total.
 
 use super::frame::FrameError;
 use super::stream::StreamError;
@@ -15,24 +15,25 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Rows of the table: more than an operator reads, few enough to be looked through for every
-/// violation.
+/// The maximum number of rows in the table of offenders. It is more than an operator reads, and
+/// small enough for a linear search on every violation.
 pub const OFFENDERS_MAX: usize = 64;
 
-/// Log lines about violations in one second.
+/// The maximum number of log lines about violations per second.
 const LINES_PER_SECOND: u32 = 3;
 
-/// Declares counters with their names.
+/// Defines `ProxyCounters` with the given fields, and a method that lists them by name.
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// What the ZMTP proxy did, by reason. Read by the owner at any time.
+        /// The counters of the ZMTP proxy's events, mostly connections by the reason why they
+        /// ended. They can be read at any time.
         #[derive(Debug, Default)]
         pub struct ProxyCounters {
             $($(#[$doc])* pub $name: AtomicU64,)*
         }
 
         impl ProxyCounters {
-            /// All counters with their names, for metrics.
+            /// Returns the name and current value of every counter, for metrics.
             pub fn snapshot(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name.load(Relaxed)),)*]
             }
@@ -41,55 +42,56 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Connections accepted, refused ones included.
+    /// Connections accepted at the TCP level, including those that were then refused.
     accepted,
-    /// Times that the system had no descriptor or memory for a connection.
+    /// Accept calls that failed because the system had no file descriptor or memory left.
     accept_failed,
-    /// Refused: too many connections.
+    /// Connections refused because the port had reached its connection limit.
     refused_full,
-    /// Refused: too many connections from its address.
+    /// Connections refused because their address had too many open connections.
     refused_address,
-    /// Refused: too many new connections from its address in a short time.
+    /// Connections refused because their address opened new ones too quickly.
     refused_rate,
-    /// Refused or cut: too many connections that have proved nothing.
+    /// Connections refused or evicted because too many connections were unauthenticated.
     refused_unproven,
-    /// Cut: not ready in time.
+    /// Connections closed because they did not finish the handshake in time.
     timed_out,
-    /// Cut: no greeting, or one of another protocol.
+    /// Connections closed because they did not start with a supported ZMTP greeting.
     bad_greeting,
-    /// Cut: a frame above its limit.
+    /// Connections closed because a frame exceeded its size limit.
     oversized,
-    /// Cut: asked for a peer identity.
+    /// Connections closed because the peer announced a ZeroMQ peer identity.
     bad_identity,
-    /// Cut: frames or commands that do not belong here.
+    /// Connections closed because of an invalid or unexpected frame or command.
     bad_frame,
-    /// Cut: no capability, an unknown or a used one.
+    /// Subscribers disconnected because their capability was missing, malformed or already used.
     bad_capability,
-    /// Cut: a well-formed capability that is not valid here. Behind a load balancer it is usually
-    /// another master's.
+    /// Subscribers disconnected because their capability was well-formed but unknown to this
+    /// master. Behind a load balancer, it usually belongs to another master.
     misrouted,
-    /// Heartbeats that were answered.
+    /// Heartbeats that were replied to.
     heartbeats,
-    /// Cut: its capability was revoked.
+    /// Subscribers disconnected because their capability was revoked.
     revoked,
-    /// Cut: did not drain its queue.
+    /// Peers disconnected because they did not read their queued data.
     evicted,
-    /// Cut: missed a frame inside this process, and is better off attaching anew.
+    /// Subscribers disconnected because a frame was lost inside this process. They catch up by
+    /// attaching again.
     gapped,
-    /// Cut: this process could not serve it.
+    /// Connections closed because of a failure in this process.
     failed,
-    /// Closed by the other side, or lost.
+    /// Connections that the peer closed, or that were lost.
     closed,
-    /// Frames that were not published because too many were waiting.
+    /// Frames that were not published, because too many were queued or their size was invalid.
     unpublished,
 }
 
-/// Counts one.
+/// Increments `counter` by one.
 pub(super) fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Relaxed);
 }
 
-/// Why a connection ended.
+/// The reason why a connection through the ZMTP proxy ended.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CutReason {
     #[error("{0}")]
@@ -121,12 +123,13 @@ impl From<StreamError> for CutReason {
 }
 
 impl CutReason {
-    /// Its counter, and the counter's name if the other side is to blame.
+    /// Returns the counter for this reason and, if the peer is at fault, the name under which to
+    /// record the violation. Returns `None` if this side closed the connection normally.
     fn entry<'a>(
         &self,
         counters: &'a ProxyCounters,
     ) -> Option<(&'a AtomicU64, Option<&'static str>)> {
-        let (counter, blame) = match self {
+        let (counter, violation_name) = match self {
             Self::Stream(StreamError::Closed | StreamError::Io(_)) => (&counters.closed, None),
             Self::Stream(StreamError::Frame(error)) => match error {
                 FrameError::Greeting(_) => (&counters.bad_greeting, Some("bad_greeting")),
@@ -150,11 +153,11 @@ impl CutReason {
             Self::Dropped => return None,
         };
 
-        Some((counter, blame))
+        Some((counter, violation_name))
     }
 }
 
-/// Counters and offenders of one transport.
+/// The counters and the table of offenders of one transport.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ViolationLog {
     pub(super) counters: Arc<ProxyCounters>,
@@ -162,16 +165,17 @@ pub(super) struct ViolationLog {
 }
 
 impl ViolationLog {
-    /// Counts why the connection with `peer` ended; `port` is the master's.
+    /// Counts a connection with `peer` that ended for `reason`, and records a violation if the peer
+    /// is at fault. `port` is the port on the master's side.
     pub(super) fn ended(&self, peer: IpAddr, port: u16, reason: &CutReason) {
-        let Some((counter, blame)) = reason.entry(&self.counters) else { return };
+        let Some((counter, violation_name)) = reason.entry(&self.counters) else { return };
         count(counter);
-        if let Some(blame) = blame {
-            self.violations.note(peer, port, blame);
+        if let Some(violation_name) = violation_name {
+            self.violations.note(peer, port, violation_name);
         }
     }
 
-    /// Counts a connection that the limiter refused.
+    /// Counts a connection that the limiter refused, and records it as a violation by `peer`.
     pub(super) fn refused(
         &self,
         peer: IpAddr,
@@ -184,48 +188,54 @@ impl ViolationLog {
     }
 }
 
-/// A peer that was refused or cut, and how often for one reason.
+/// The number of times that one peer was refused or disconnected, on one port and for one reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Where it came from; on a minion, the master's address.
+    /// The peer's IP address. On a minion, this is the master's address.
     pub address: IpAddr,
-    /// The port of the master at which it happened.
+    /// The port on the master's side of the connection.
     pub port: u16,
-    /// The name of the counter in [`ProxyCounters`], or what a caller of [`Violations::note`] says.
+    /// The name of a counter in [`ProxyCounters`], or the reason that was passed to
+    /// [`Violations::note`].
     pub reason: &'static str,
-    /// How often.
+    /// The number of occurrences.
     pub count: u64,
 }
 
-/// The violations since the last report.
+/// The violations that occurred since the last call of [`Violations::take`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct News {
-    /// By address, port and reason; the most frequent first, [`OFFENDERS_MAX`] at most.
+    /// The new violations, grouped by address, port and reason, with the most frequent first. There
+    /// are at most [`OFFENDERS_MAX`].
     pub violations: Vec<Violation>,
-    /// Violations by peers that have no row.
+    /// The number of new violations by peers that no longer have a row in the table of offenders.
     pub others: u64,
 }
 
+/// One row of the table of offenders.
 #[derive(Debug)]
 struct Row {
     violation: Violation,
-    /// How many of them were reported as news.
+    /// The part of the violation's count that [`Violations::take`] has already returned.
     told: u64,
 }
 
+/// The rows of the table of offenders, and the state that limits the rate of log lines.
 #[derive(Debug, Default)]
 struct Table {
     rows: Vec<Row>,
+    /// The number of violations that had not been reported when their row was replaced.
     others: u64,
     others_told: u64,
-    /// The second of the newest log line, and how many it had.
+    /// The second, on the monotonic clock, in which the most recent line was logged.
     second: u64,
+    /// The number of lines logged in that second.
     lines: u32,
-    /// Violations not logged since the last log line.
+    /// The number of violations that were not logged since the last log line.
     unsaid: u64,
 }
 
-/// The table of offenders.
+/// A bounded table of the peers that were refused or disconnected most often.
 #[derive(Debug, Default)]
 pub struct Violations {
     clock: SystemClock,
@@ -233,14 +243,19 @@ pub struct Violations {
 }
 
 impl Violations {
-    /// Notes one violation of `address` at `port`. `reason` is one of a fixed few words: it becomes
-    /// a label of metrics.
+    /// Records one violation by `address` on `port`, and logs it unless too many lines were logged
+    /// in this second.
+    ///
+    /// `reason` must come from a small fixed set, because it becomes a metric label.
     pub fn note(&self, address: IpAddr, port: u16, reason: &'static str) {
         let second = self.clock.monotonic().as_secs();
         let mut table = self.table.lock();
         let total = table.add(address, port, reason);
+
+        // Limit the rate of log lines, and count the suppressed ones for the next line.
         if table.second != second {
-            (table.second, table.lines) = (second, 0);
+            table.second = second;
+            table.lines = 0;
         }
         if table.lines == LINES_PER_SECOND {
             table.unsaid += 1;
@@ -250,10 +265,17 @@ impl Violations {
         table.lines += 1;
         let more = std::mem::take(&mut table.unsaid);
         drop(table);
-        tracing::warn!(%address, port, reason, total, more, "the ZMTP proxy refused or cut a connection");
+        tracing::warn!(
+            %address,
+            port,
+            reason,
+            total,
+            more,
+            "the ZMTP proxy refused or cut a connection"
+        );
     }
 
-    /// The worst offenders since the start, the most frequent first.
+    /// Returns the worst offenders since startup, with the most frequent first.
     pub fn top(&self) -> Vec<Violation> {
         let mut violations: Vec<_> =
             self.table.lock().rows.iter().map(|row| row.violation.clone()).collect();
@@ -261,30 +283,34 @@ impl Violations {
         violations
     }
 
-    /// What happened since the last call. For one reader, who makes events of it.
+    /// Returns the violations since the previous call. Each is returned only once, so there should
+    /// be a single caller, which turns them into events.
     pub fn take(&self) -> News {
         let mut table = self.table.lock();
-        let mut news = News { violations: Vec::new(), others: table.others - table.others_told };
+        let mut unreported =
+            News { violations: Vec::new(), others: table.others - table.others_told };
         table.others_told = table.others;
         for row in table.rows.iter_mut().filter(|row| row.violation.count > row.told) {
-            news.violations
+            unreported
+                .violations
                 .push(Violation { count: row.violation.count - row.told, ..row.violation.clone() });
             row.told = row.violation.count;
         }
 
-        news.violations.sort_by_key(|violation| std::cmp::Reverse(violation.count));
-        news
+        unreported.violations.sort_by_key(|violation| std::cmp::Reverse(violation.count));
+        unreported
     }
 }
 
 impl Table {
-    /// Adds one and says how many it makes.
+    /// Counts one violation, and returns the new count of its row. If a new row is needed and the
+    /// table is full, replaces the row with the lowest count.
     fn add(&mut self, address: IpAddr, port: u16, reason: &'static str) -> u64 {
-        let same = |row: &&mut Row| {
+        let is_same_row = |row: &&mut Row| {
             (row.violation.address, row.violation.port, row.violation.reason)
                 == (address, port, reason)
         };
-        if let Some(row) = self.rows.iter_mut().find(same) {
+        if let Some(row) = self.rows.iter_mut().find(is_same_row) {
             row.violation.count += 1;
             return row.violation.count;
         }

@@ -1,4 +1,5 @@
-//! What strangers may do to the ZMTP proxy's ports: nothing that others would notice.
+//! Tests that the ZMTP proxy disconnects peers that send hostile bytes, without affecting other
+//! peers.
 
 use crate::support::{anywhere, connected, pattern, quick, soon, until, zmq};
 use bytes::Bytes;
@@ -10,17 +11,20 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// A master's two ports with a minion on each, who must not notice anything.
+/// A master's two ports, with one well-behaved minion connected to both. Attacks must not affect
+/// that minion.
 pub struct Master {
     pub transport: ZmqTransport,
     pub listener: Box<dyn Listener>,
     pub fanout: Arc<dyn Fanout>,
+    /// The minion's end and the master's end of the well-behaved minion's session link.
     pub session: (Link, Link),
     pub subscription: Box<dyn LinkReceiver>,
     pub counters: Arc<ProxyCounters>,
 }
 
 impl Master {
+    /// Opens both ports with `limits`, and connects the well-behaved minion to them.
     pub async fn start(limits: ConnectionLimits) -> Self {
         let transport = zmq(limits);
         let mut listener = transport.listen(&anywhere()).await.expect("listen");
@@ -35,11 +39,13 @@ impl Master {
         Self { transport, listener, fanout, session, subscription, counters }
     }
 
+    /// Returns the addresses of the session port and the fan-out port, in that order.
     pub fn ports(&self) -> [Address; 2] {
         [self.listener.address(), self.fanout.address()]
     }
 
-    /// The old minion and a new one are served as if nothing had happened.
+    /// Asserts that the existing minion's session and subscription still work, and that a new
+    /// minion can connect.
     pub async fn still_serves(&mut self) {
         let (minion, master) = &mut self.session;
         minion.sender.send(pattern(1, 1000)).await.expect("send");
@@ -47,6 +53,7 @@ impl Master {
 
         master.sender.send(pattern(2, 1000)).await.expect("send");
         assert_eq!(soon("down", minion.receiver.recv()).await.expect("recv"), pattern(2, 1000));
+
         let (mut minion, mut master) = connected(&self.transport, &mut *self.listener).await;
         minion.sender.send(pattern(3, 1000)).await.expect("send");
         assert_eq!(soon("new", master.receiver.recv()).await.expect("recv"), pattern(3, 1000));
@@ -56,6 +63,7 @@ impl Master {
     }
 }
 
+/// Returns a valid ZMTP 3.0 greeting.
 pub fn greeting() -> Vec<u8> {
     let mut bytes = vec![0; 64];
     (bytes[0], bytes[9], bytes[10]) = (0xff, 0x7f, 3);
@@ -63,7 +71,7 @@ pub fn greeting() -> Vec<u8> {
     bytes
 }
 
-/// A READY command with these properties.
+/// Encodes a ZMTP READY command with the given properties.
 pub fn ready(properties: &[(&str, &[u8])]) -> Vec<u8> {
     let mut body = b"\x05READY".to_vec();
     for (name, value) in properties {
@@ -78,21 +86,21 @@ pub fn ready(properties: &[(&str, &[u8])]) -> Vec<u8> {
     frame
 }
 
-/// A long frame's header that announces `len` bytes.
+/// Returns the header of a long ZMTP frame that announces a body of `len` bytes.
 pub fn announce(len: u64) -> Vec<u8> {
     let mut bytes = vec![2];
     bytes.extend_from_slice(&len.to_be_bytes());
     bytes
 }
 
-/// Sends `bytes` and waits until the ZMTP proxy closes the connection.
+/// Connects to `address`, sends `bytes`, and waits until the ZMTP proxy closes the connection.
 pub async fn attack(address: &Address, bytes: &[u8]) {
     let mut stream = TcpStream::connect((address.host(), address.port())).await.expect("connect");
-    // The ZMTP proxy may have closed it before the last byte.
+    // The proxy may close the connection before the last byte is written.
     let _ = stream.write_all(bytes).await;
     soon("the ZMTP proxy closes it", async {
-        let mut heard = [0; 4096];
-        while let Ok(1..) = stream.read(&mut heard).await {}
+        let mut discarded = [0; 4096];
+        while let Ok(1..) = stream.read(&mut discarded).await {}
     })
     .await;
 }
@@ -123,16 +131,18 @@ async fn what_is_too_large_or_does_not_belong_after_the_handshake_is_cut() {
     let [session, fanout] = master.ports();
     let dealer = [greeting(), ready(&[("Socket-Type", b"DEALER"), ("Identity", b"")])].concat();
     let subscriber = [greeting(), ready(&[("Socket-Type", b"SUB")])].concat();
-    for after in [announce(65_536), announce(1 << 40)] {
-        attack(&session, &[dealer.clone(), after.clone()].concat()).await;
-        attack(&fanout, &[subscriber.clone(), after].concat()).await;
+    for frame in [announce(65_536), announce(1 << 40)] {
+        attack(&session, &[dealer.clone(), frame.clone()].concat()).await;
+        attack(&fanout, &[subscriber.clone(), frame].concat()).await;
     }
 
     until("oversized", || count(&master.counters.oversized) == 4).await;
-    for after in
+
+    // Send a truncated heartbeat, a multi-frame message, reserved flags and an unknown command.
+    for frame in
         [b"\x04\x05\x04PING".as_slice(), b"\x01\x00\x00\x00", b"\x80\x00", b"\x04\x06\x05ERROR"]
     {
-        attack(&session, &[dealer.as_slice(), after].concat()).await;
+        attack(&session, &[dealer.as_slice(), frame].concat()).await;
     }
 
     until("bad frames", || count(&master.counters.bad_frame) == 4).await;
@@ -143,13 +153,14 @@ async fn what_is_too_large_or_does_not_belong_after_the_handshake_is_cut() {
 async fn a_peer_identity_and_a_wrong_socket_are_refused() {
     let mut master = Master::start(quick()).await;
     let [session, fanout] = master.ports();
-    let named = |kind: &[u8]| {
+    let with_identity = |kind: &[u8]| {
         [greeting(), ready(&[("Identity", b"\x01\0\0\0\0\0\0\0\0"), ("Socket-Type", kind)])]
             .concat()
     };
-    attack(&session, &named(b"DEALER")).await;
-    attack(&fanout, &named(b"SUB")).await;
+    attack(&session, &with_identity(b"DEALER")).await;
+    attack(&fanout, &with_identity(b"SUB")).await;
     until("identities", || count(&master.counters.bad_identity) == 2).await;
+
     attack(&session, &[greeting(), ready(&[("Socket-Type", b"SUB")])].concat()).await;
     attack(&fanout, &[greeting(), ready(&[("Socket-Type", b"XSUB")])].concat()).await;
     attack(&session, &[greeting(), ready(&[])].concat()).await;
@@ -161,8 +172,10 @@ async fn a_peer_identity_and_a_wrong_socket_are_refused() {
 #[tokio::test]
 async fn rubbish_before_and_after_the_greeting_is_cut() {
     let mut master = Master::start(quick()).await;
+
+    // Generate reproducible random bytes with xorshift.
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut rubbish = |len: usize| -> Vec<u8> {
+    let mut garbage = |len: usize| -> Vec<u8> {
         let mut next = || {
             state ^= state << 13;
             state ^= state >> 7;
@@ -175,14 +188,14 @@ async fn rubbish_before_and_after_the_greeting_is_cut() {
     let mut attacks = 0;
     for address in master.ports() {
         for round in 0..20 {
-            // The first byte of a greeting is 255, and the flags of a frame have high bits: neither
-            // may come about by chance.
-            let mut before = rubbish(200 + round);
-            before[0] = 1;
-            attack(&address, &before).await;
-            let mut after = rubbish(200 + round);
-            after[0] |= 0x80;
-            attack(&address, &[greeting(), after].concat()).await;
+            // Force the first byte, so that the garbage cannot be valid by chance. A greeting
+            // starts with 255, and valid frame flags never have the high bit set.
+            let mut instead_of_greeting = garbage(200 + round);
+            instead_of_greeting[0] = 1;
+            attack(&address, &instead_of_greeting).await;
+            let mut after_greeting = garbage(200 + round);
+            after_greeting[0] |= 0x80;
+            attack(&address, &[greeting(), after_greeting].concat()).await;
             attacks += 1;
         }
 
@@ -193,6 +206,7 @@ async fn rubbish_before_and_after_the_greeting_is_cut() {
         .await;
     }
 
+    // Every attempt is counted. The two HTTP requests count as bad greetings.
     let counters = &master.counters;
     until("greetings", || count(&counters.bad_greeting) == attacks + 2).await;
     until("frames", || count(&counters.bad_frame) == attacks).await;
@@ -201,12 +215,14 @@ async fn rubbish_before_and_after_the_greeting_is_cut() {
 
 #[tokio::test]
 async fn the_silent_and_the_slow_are_cut_in_time() {
-    // Real seconds: the fan-out has a runtime of its own, whose clock a test cannot pause.
+    // This test takes real seconds, because the fan-out has its own runtime, whose clock a test
+    // cannot pause.
     let mut master =
         Master::start(ConnectionLimits { handshake_timeout: Duration::from_secs(6), ..quick() })
             .await;
     let [session, fanout] = master.ports();
 
+    // Open six connections that stop at different points of the handshake.
     let subscriber = [greeting(), ready(&[("Socket-Type", b"SUB")])].concat();
     let dealer = greeting();
     let mut held = Vec::new();
@@ -224,6 +240,7 @@ async fn the_silent_and_the_slow_are_cut_in_time() {
         held.push(stream);
     }
 
+    // All six time out and are closed.
     until("time-outs", || count(&master.counters.timed_out) == 6).await;
     for mut stream in held {
         let _ = soon("the ZMTP proxy closes it", stream.read_to_end(&mut Vec::new())).await;
@@ -276,6 +293,7 @@ async fn a_subscriber_that_speaks_after_its_welcome_is_cut() {
     let mut stream = TcpStream::connect((fanout.host(), fanout.port())).await.expect("connect");
     stream.write_all(&hello).await.expect("write");
     until("it is in", || master.fanout.subscribers() == 2).await;
+
     stream.write_all(b"\x00\x01\x01").await.expect("write");
     until("it is out", || master.fanout.subscribers() == 1).await;
     assert_eq!(count(&master.counters.bad_frame), 1);
@@ -288,7 +306,7 @@ async fn too_many_are_refused_by_the_limiter_and_the_rest_are_served() {
     let mut master = Master::start(limits).await;
     let [session, _] = master.ports();
 
-    // The minion that is there has proved itself by the second message that it was sent.
+    // Send the existing minion two messages, after which the proxy treats it as authenticated.
     let (_, served) = &mut master.session;
     for number in 0..2 {
         served.sender.send(pattern(number, 10)).await.expect("send");
@@ -299,6 +317,7 @@ async fn too_many_are_refused_by_the_limiter_and_the_rest_are_served() {
         assert_eq!(received.expect("recv"), pattern(number, 10));
     }
 
+    // Of 20 silent connections, 8 fit the limit and 12 are refused.
     let mut flood = Vec::new();
     for _ in 0..20 {
         flood.push(TcpStream::connect((session.host(), session.port())).await.expect("connect"));

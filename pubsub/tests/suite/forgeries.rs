@@ -1,4 +1,4 @@
-//! What is replayed, moved, changed or made up on the way is refused, and counted by reason.
+//! Tests that replayed, reordered, modified or forged messages are rejected and counted by reason.
 
 use crate::support::{anywhere, connected, soon, transports};
 use bytes::Bytes;
@@ -30,6 +30,7 @@ fn identity(seed: u8) -> Identity {
     Identity::from_seed([seed; 32])
 }
 
+/// Returns a fan-out key of `master` whose bytes are derived from `epoch`.
 fn key(master: u64, epoch: u32) -> FanoutKey {
     FanoutKey {
         master: MasterId(master),
@@ -53,7 +54,7 @@ fn keepalive(sequence: u64) -> Broadcast {
     })
 }
 
-/// A clock that a test moves.
+/// A clock whose time, in seconds, the test sets.
 #[derive(Default)]
 struct Hand(AtomicU64);
 
@@ -66,7 +67,8 @@ impl Clock for Hand {
     }
 }
 
-/// A minion that listens to master 1, and the wire on which anything may be put.
+/// Subscribes a minion to a new fan-out of master 1. Returns the raw fan-out, on which the test can
+/// publish any bytes, and the minion's subscriber.
 async fn listening(
     transport: &dyn Transport,
     clock: Arc<dyn Clock>,
@@ -81,6 +83,7 @@ async fn listening(
     (fanout, subscriber)
 }
 
+/// Returns the next broadcast that `subscriber` accepts as genuine.
 async fn heard(subscriber: &mut Subscriber) -> Broadcast {
     soon("a genuine frame", subscriber.recv()).await.expect("recv")
 }
@@ -88,34 +91,35 @@ async fn heard(subscriber: &mut Subscriber) -> Broadcast {
 #[tokio::test]
 async fn frames_that_are_replayed_moved_or_made_up_are_counted_and_nothing_else_suffers() {
     for (name, transport) in transports() {
-        let (wire, mut minion) = listening(&*transport, Arc::new(SystemClock::new())).await;
+        let (fanout, mut minion) = listening(&*transport, Arc::new(SystemClock::new())).await;
         let mut master = FrameSealer::new(key(1, 1), identity(2));
         let [first, second, third, fourth] =
             [1, 2, 3, 4].map(|number| master.seal(&keepalive(number)).expect("short"));
-        wire.publish(first.clone());
+        fanout.publish(first.clone());
         assert_eq!(heard(&mut minion).await, keepalive(1), "{name}");
 
-        // Again; then the third before the second.
-        wire.publish(first);
-        wire.publish(third);
-        wire.publish(second);
+        // Replay the first frame, then deliver the third before the second.
+        fanout.publish(first);
+        fanout.publish(third);
+        fanout.publish(second);
         assert_eq!(heard(&mut minion).await, keepalive(3), "{name}");
 
-        // Another master of the cluster that holds the key; one of another cluster; one that was
-        // removed, under its own name.
-        for (seed, named) in [(3, 1), (66, 1), (4, 9)] {
-            let mut impostor = FrameSealer::new(key(named, 1), identity(seed));
-            wire.publish(impostor.seal(&keepalive(666)).expect("short"));
+        // Publish as three impostors: another master of this cluster that has the key, a master of
+        // another cluster, and a removed master under its own id.
+        for (seed, claimed_master) in [(3, 1), (66, 1), (4, 9)] {
+            let mut impostor = FrameSealer::new(key(claimed_master, 1), identity(seed));
+            fanout.publish(impostor.seal(&keepalive(666)).expect("short"));
         }
 
-        // A key of another boot that never came, and a frame of which one bit is another.
+        // Publish a frame under the key of another boot, which the minion never received, a frame
+        // with one bit flipped, and garbage. Only the genuine fourth frame gets through.
         let mut earlier = FrameSealer::new(FanoutKey { stream: 8, ..key(1, 1) }, identity(2));
-        wire.publish(earlier.seal(&keepalive(667)).expect("short"));
-        let mut bent = fourth.to_vec();
-        bent[60] ^= 1;
-        wire.publish(bent.into());
-        wire.publish(Bytes::from_static(b"rubbish"));
-        wire.publish(fourth);
+        fanout.publish(earlier.seal(&keepalive(667)).expect("short"));
+        let mut tampered = fourth.to_vec();
+        tampered[60] ^= 1;
+        fanout.publish(tampered.into());
+        fanout.publish(Bytes::from_static(b"rubbish"));
+        fanout.publish(fourth);
         assert_eq!(heard(&mut minion).await, keepalive(4), "{name}");
 
         let expected = RefusedFrames {
@@ -134,24 +138,26 @@ async fn frames_that_are_replayed_moved_or_made_up_are_counted_and_nothing_else_
 async fn an_old_epoch_is_good_for_thirty_seconds_and_then_refused() {
     let transport = MemoryNetwork::new().host("127.0.0.1");
     let clock = Arc::new(Hand::default());
-    let (wire, mut minion) = listening(&transport, clock.clone()).await;
+    let (fanout, mut minion) = listening(&transport, clock.clone()).await;
     let mut old = FrameSealer::new(key(1, 1), identity(2));
     let mut new = FrameSealer::new(key(1, 2), identity(2));
     minion.rekey(key(1, 2));
+
+    // The previous key is still accepted 29 seconds after the rekey, but not after 30.
     clock.0.store(29, Relaxed);
-    wire.publish(old.seal(&keepalive(1)).expect("short"));
+    fanout.publish(old.seal(&keepalive(1)).expect("short"));
     assert_eq!(heard(&mut minion).await, keepalive(1));
 
     clock.0.store(30, Relaxed);
-    wire.publish(old.seal(&keepalive(2)).expect("short"));
-    wire.publish(new.seal(&keepalive(3)).expect("short"));
+    fanout.publish(old.seal(&keepalive(2)).expect("short"));
+    fanout.publish(new.seal(&keepalive(3)).expect("short"));
     assert_eq!(heard(&mut minion).await, keepalive(3));
     assert_eq!(minion.refused(), RefusedFrames { unknown_epoch: 1, ..RefusedFrames::default() });
 
-    // The key before does not come back by being offered again.
+    // Offering the previous key again does not make it valid again.
     minion.rekey(key(1, 1));
-    wire.publish(old.seal(&keepalive(4)).expect("short"));
-    wire.publish(new.seal(&keepalive(5)).expect("short"));
+    fanout.publish(old.seal(&keepalive(4)).expect("short"));
+    fanout.publish(new.seal(&keepalive(5)).expect("short"));
     assert_eq!(heard(&mut minion).await, keepalive(5));
     assert_eq!(minion.refused().unknown_epoch, 2);
 }
@@ -159,7 +165,7 @@ async fn an_old_epoch_is_good_for_thirty_seconds_and_then_refused() {
 #[tokio::test]
 async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher() {
     let transport = MemoryNetwork::new().host("127.0.0.1");
-    let (wire, mut minion) = listening(&transport, Arc::new(SystemClock::new())).await;
+    let (fanout, mut minion) = listening(&transport, Arc::new(SystemClock::new())).await;
 
     let job = Job {
         cluster: ClusterId::from_bytes([5; 16]),
@@ -182,21 +188,22 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
         unmatched: Vec::new(),
     };
 
+    // Sign the job, then tamper with its serialized form.
     let genuine = Signed::new(&job, &identity(2));
-    let packed = serde_json::to_string(&genuine).expect("json");
+    let json = serde_json::to_string(&genuine).expect("json");
 
-    // The bytes of "true" in the signed body become those of "kill".
-    let bent = packed.replace("116,114,117,101", "107,105,108,108");
-    assert_ne!(bent, packed);
+    // Replace the bytes of "true" in the signed body with those of "kill".
+    let tampered = json.replace("116,114,117,101", "107,105,108,108");
+    assert_ne!(tampered, json);
 
-    let bent: Signed<Job> = serde_json::from_str(&bent).expect("json");
-    assert_eq!(bent.peek().expect("it decodes").arguments, [Value::String("kill".into())]);
+    let tampered: Signed<Job> = serde_json::from_str(&tampered).expect("json");
+    assert_eq!(tampered.peek().expect("it decodes").arguments, [Value::String("kill".into())]);
 
-    // A master that publishes what another one accepted cannot change it, nor can it sign in the
-    // other's name.
+    // A master that publishes a job from another master can neither change it nor sign it in that
+    // master's name. Only the last of these three offers is genuine.
     let mut publisher = FrameSealer::new(key(1, 1), identity(2));
-    for offered in [bent, Signed::new(&job, &identity(3)), genuine] {
-        wire.publish(
+    for offered in [tampered, Signed::new(&job, &identity(3)), genuine] {
+        fanout.publish(
             publisher
                 .seal(&Broadcast::Job(Offer { job: offered, remaining_ms: 5 }))
                 .expect("short"),
@@ -212,6 +219,8 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
     assert_eq!(verified, [false, false, true]);
 }
 
+/// Returns the credentials of master 1. `ca` is the seed of the CA's key, and `cluster` is the byte
+/// of which the cluster id consists.
 fn master_credentials(ca: u8, cluster: u8, generation: u64) -> MasterCredentials {
     let certificate = Certificate {
         cluster: ClusterId::from_bytes([cluster; 16]),
@@ -225,6 +234,8 @@ fn master_credentials(ca: u8, cluster: u8, generation: u64) -> MasterCredentials
     MasterCredentials { certificate, ca: identity(ca).public_key(), identity: identity(2) }
 }
 
+/// Returns the credentials of a minion that expects the CA with seed 1, cluster 5, and at least
+/// generation 3.
 fn minion_credentials(name: &str, seed: u8) -> MinionCredentials {
     let ca = identity(1).public_key().fingerprint();
     let expectation =
@@ -236,29 +247,32 @@ fn minion_credentials(name: &str, seed: u8) -> MinionCredentials {
     }
 }
 
-/// What a man in the middle does to the messages from minion to master that come after the
-/// handshake's two.
+/// A change that a man in the middle makes to the minion's messages after the handshake.
 type Tampering = fn(&mut Vec<Bytes>);
 
-/// A link whose messages pass a man in the middle: those after the second go up only when three of
-/// them are there.
-fn tapped(minion: Link, master: Link, meddle: Tampering) {
+/// Forwards messages between two links as a man in the middle.
+///
+/// The minion's first two messages, which are the handshake, pass unchanged. Its later messages are
+/// collected in groups of three, which go through `tamper` before they are forwarded. The master's
+/// messages are never changed.
+fn tapped(minion: Link, master: Link, tamper: Tampering) {
     let mut from_minion = minion.receiver;
     let mut to_minion = minion.sender;
     let mut from_master = master.receiver;
-
     let mut to_master = master.sender;
+
+    // Forward from the minion to the master, with tampering.
     tokio::spawn(async move {
-        let mut passed = 0;
+        let mut received = 0;
         let mut held = Vec::new();
         while let Ok(message) = from_minion.recv().await {
             held.push(message);
-            passed += 1;
-            if passed > 2 && held.len() < 3 {
+            received += 1;
+            if received > 2 && held.len() < 3 {
                 continue;
             }
-            if passed > 2 {
-                meddle(&mut held);
+            if received > 2 {
+                tamper(&mut held);
             }
 
             for message in held.drain(..) {
@@ -269,6 +283,7 @@ fn tapped(minion: Link, master: Link, meddle: Tampering) {
         }
     });
 
+    // Forward from the master to the minion unchanged.
     tokio::spawn(async move {
         while let Ok(message) = from_master.recv().await {
             if to_minion.send(message).await.is_err() {
@@ -281,6 +296,9 @@ fn tapped(minion: Link, master: Link, meddle: Tampering) {
 #[tokio::test]
 async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are_counted() {
     let refusals = Refusals::default();
+
+    // Each case has a name, a way to tamper with three pings, and the number of pings that the
+    // master still accepts.
     let cases: [(&str, Tampering, u64); 4] = [
         ("untouched", |_| {}, 3),
         ("repeated", |held| held.insert(1, held[0].clone()), 1),
@@ -288,21 +306,22 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
         (
             "changed",
             |held| {
-                let mut bent = held[2].to_vec();
-                bent[3] ^= 1;
-                held[2] = bent.into();
+                let mut tampered = held[2].to_vec();
+                tampered[3] ^= 1;
+                held[2] = tampered.into();
             },
             2,
         ),
     ];
 
-    for (case, meddle, passes) in cases {
+    for (case, tamper, accepted_pings) in cases {
+        // Open a session through the man in the middle.
         let transport = MemoryNetwork::new().host("127.0.0.1");
         let mut near = transport.listen(&anywhere()).await.expect("listen");
         let mut far = transport.listen(&anywhere()).await.expect("listen");
         let (minion, tap_near) = connected(&transport, &mut *near).await;
         let (tap_far, master) = connected(&transport, &mut *far).await;
-        tapped(tap_near, tap_far, meddle);
+        tapped(tap_near, tap_far, tamper);
 
         let minion_side = minion_credentials("web-1", 3);
         let master_side = master_credentials(1, 5, 3);
@@ -316,6 +335,7 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
         let mut session = session.expect(case);
         let mut served = served.expect(case);
 
+        // Send three pings. The master accepts them up to the first one that was tampered with.
         for sequence in 0..3 {
             session
                 .sender
@@ -324,18 +344,18 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
                 .expect(case);
         }
 
-        for sequence in 0..passes {
+        for sequence in 0..accepted_pings {
             let message = soon(case, served.receiver.recv()).await.expect(case);
             assert_eq!(message, ToMaster::Ping { sequence, round_trip_us: None }, "{case}");
         }
 
-        if passes < 3 {
+        if accepted_pings < 3 {
             let error = soon(case, served.receiver.recv()).await.expect_err(case);
             assert!(matches!(error, SessionError::Cipher { .. }), "{case}: {error}");
             refusals.note(&error);
         }
 
-        // The other direction is the minion's, and was not touched.
+        // Messages from the master to the minion were not touched, so they still arrive.
         served.sender.send(&ToMinion::Pong { sequence: 7, quorum: true }).await.expect(case);
         assert!(soon(case, session.receiver.recv()).await.is_ok(), "{case}");
     }
@@ -347,11 +367,13 @@ async fn messages_of_a_session_that_are_repeated_moved_or_changed_end_it_and_are
 async fn masters_that_are_none_are_refused_by_their_reason() {
     let refusals = Refusals::default();
     let thief = MasterCredentials { identity: identity(66), ..master_credentials(1, 5, 3) };
-    let self_made =
+    let wrongly_signed =
         MasterCredentials { ca: identity(1).public_key(), ..master_credentials(9, 5, 3) };
+
+    // The minion must reject each impostor before it reveals its own name.
     for (case, master) in [
         ("another cluster's CA", master_credentials(9, 5, 3)),
-        ("a certificate that the CA did not sign", self_made),
+        ("a certificate that the CA did not sign", wrongly_signed),
         ("another cluster under the same CA", master_credentials(1, 6, 3)),
         ("one that was fenced off", master_credentials(1, 5, 2)),
         ("a stolen certificate", thief),
@@ -371,9 +393,10 @@ async fn masters_that_are_none_are_refused_by_their_reason() {
         assert!(served.is_err(), "{case}: it learnt the minion's name");
     }
 
-    let each = ["forged", "not_certified", "old_generation", "wrong_ca", "wrong_cluster"]
+    // Each impostor was rejected for a different reason.
+    let expected = ["forged", "not_certified", "old_generation", "wrong_ca", "wrong_cluster"]
         .map(|reason| (reason, 1));
-    assert_eq!(refusals.snapshot(), each);
+    assert_eq!(refusals.snapshot(), expected);
 }
 
 #[tokio::test]
@@ -390,8 +413,8 @@ async fn a_session_under_anothers_name_shows_the_key_that_it_proved() {
     let _session = session.expect("a stranger may speak");
     let served = served.expect("and is heard");
 
-    // The claim is web-1, the key is mallory's: the truth knows web-1 by another key, and no
-    // message repeats the name.
+    // The peer claims to be web-1, but the session reports mallory's key. The replicated state has
+    // a different key for web-1, and no later message repeats the name.
     assert_eq!((served.minion.as_str(), served.public_key), ("web-1", identity(66).public_key()));
     assert_ne!(served.public_key, identity(3).public_key());
 }

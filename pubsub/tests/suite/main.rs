@@ -1,4 +1,5 @@
-//! The transports and the sessions over them, as their users see them. Loopback only.
+//! Tests of the transports, and of the sessions over them, through their public API. They use only
+//! the loopback interface.
 
 mod attacks;
 mod forgeries;

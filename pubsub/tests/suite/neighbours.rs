@@ -1,5 +1,6 @@
-//! Four hostile peers: one opens a thousand connections, one sends rubbish, one floods, one reads
-//! nothing. Well-behaved peers are answered all the same, and each of the four is named.
+//! Tests that well-behaved peers are served under load. The hostile peers in them open a thousand
+//! connections, send garbage, flood a link, or never read. The violation log must list the
+//! offenders' addresses.
 
 use crate::attacks::{Master, count, greeting, ready};
 use crate::support::{connected, quick, soon, until};
@@ -11,17 +12,19 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
-/// Questions that are asked.
+/// The number of requests that the well-behaved peer sends.
 const ASKED: usize = 400;
 
-async fn connect_from(last: u8, to: &Address) -> Option<TcpStream> {
+/// Connects to `to` from the address 127.0.0.`last_octet`. Returns `None` if that fails or takes
+/// more than five seconds.
+async fn connect_from(last_octet: u8, to: &Address) -> Option<TcpStream> {
     let socket = TcpSocket::new_v4().ok()?;
-    socket.bind((Ipv4Addr::new(127, 0, 0, last), 0).into()).ok()?;
+    socket.bind((Ipv4Addr::new(127, 0, 0, last_octet), 0).into()).ok()?;
     let to = format!("{}:{}", to.host(), to.port()).parse().ok()?;
     tokio::time::timeout(Duration::from_secs(5), socket.connect(to)).await.ok()?.ok()
 }
 
-/// Answers every message with itself, as long as there are any.
+/// Sends every message on `link` back to its sender, until the link closes.
 async fn echo(mut link: Link) {
     while let Ok(message) = link.receiver.recv().await {
         if link.sender.send(message).await.is_err() {
@@ -30,7 +33,7 @@ async fn echo(mut link: Link) {
     }
 }
 
-/// Asks again and again, and requires each answer.
+/// Sends a series of requests on `link`, and asserts that each gets a reply.
 async fn is_answered(link: &mut Link) {
     for _ in 0..ASKED {
         soon("send", link.sender.send("are you there".into())).await.expect("the link stands");
@@ -50,28 +53,31 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
         ..quick()
     };
 
+    // Start a master that echoes the messages of one well-behaved peer.
     let mut master = Master::start(limits).await;
     let [session, _] = master.ports();
-    let (mut neighbour, served) = connected(&master.transport, &mut *master.listener).await;
+    let (mut good_peer, served) = connected(&master.transport, &mut *master.listener).await;
     let mut serving = JoinSet::new();
     serving.spawn(echo(served));
 
-    // One that reads nothing of what it is sent, and one that sends without end.
-    let mut deaf = connect_from(71, &session).await.expect("a place");
+    // Add a peer that never reads what the master sends it.
+    let mut non_reader = connect_from(71, &session).await.expect("a place");
     let hello = [greeting(), ready(&[("Socket-Type", b"DEALER")])].concat();
-    deaf.write_all(&hello).await.expect("write");
+    non_reader.write_all(&hello).await.expect("write");
     let served = soon("accept", master.listener.accept()).await.expect("the deaf one");
-    let mut mouth = served.sender;
+    let mut to_non_reader = served.sender;
     serving.spawn(async move {
         let _held = served.receiver;
-        while mouth.send(vec![7; 60_000].into()).await.is_ok() {}
+        while to_non_reader.send(vec![7; 60_000].into()).await.is_ok() {}
     });
+
+    // Add a peer that sends without end.
     let mut flooding = JoinSet::new();
     let (mut flood, served) = connected(&master.transport, &mut *master.listener).await;
     serving.spawn(echo(served));
     flooding.spawn(async move { while flood.sender.send(vec![7; 1000].into()).await.is_ok() {} });
 
-    // One that opens a thousand connections, and one that sends rubbish.
+    // Add a peer that opens a thousand connections.
     let to = session.clone();
     flooding.spawn(async move {
         let mut held = Vec::new();
@@ -81,6 +87,7 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
         std::future::pending::<()>().await;
     });
 
+    // Add a peer that keeps sending garbage.
     let to = session.clone();
     flooding.spawn(async move {
         loop {
@@ -91,30 +98,32 @@ async fn who_behaves_is_answered_while_others_do_their_worst() {
         }
     });
 
+    // Once the attacks are under way, the well-behaved peer still gets every reply.
     let counters = master.counters.clone();
     until("violations began", || {
         count(&counters.refused_rate) > 0 && count(&counters.bad_greeting) > 20
     })
     .await;
-    is_answered(&mut neighbour).await;
+    is_answered(&mut good_peer).await;
     until("the deaf one is cut", || count(&counters.evicted) > 0).await;
 
+    // The offenders are listed with their addresses and reasons.
     let violations = master.transport.violations().top();
-    for (last, reasons) in [
+    for (last_octet, reasons) in [
         (71, vec!["evicted"]),
         (72, vec!["refused_rate", "refused_address"]),
         (73, vec!["bad_greeting"]),
     ] {
-        let address = IpAddr::from([127, 0, 0, last]);
-        let named = violations
+        let address = IpAddr::from([127, 0, 0, last_octet]);
+        let is_listed = violations
             .iter()
             .any(|violation| violation.address == address && reasons.contains(&violation.reason));
-        assert!(named, "{address} for {reasons:?}: {violations:?}");
+        assert!(is_listed, "{address} for {reasons:?}: {violations:?}");
     }
 }
 
-/// Two thousand connections in the same second, each sent away at once: none is dropped without an
-/// answer, none waits.
+/// Hundreds of minions connect at once, and the master turns each away immediately. Every one of
+/// them must receive that reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_at_once_each_hear_a_word() {
     const FLEET: usize = 600;
@@ -125,6 +134,7 @@ async fn thousands_at_once_each_hear_a_word() {
     })
     .await;
 
+    // All minions connect concurrently, send one message and wait for the reply.
     let [session, _] = master.ports();
     let transport = master.transport.clone();
     let mut fleet = JoinSet::new();
@@ -138,6 +148,7 @@ async fn thousands_at_once_each_hear_a_word() {
         });
     }
 
+    // The master replies "later" to each of them.
     let turning_away = async {
         let mut serving = JoinSet::new();
         for _ in 0..FLEET {
@@ -150,14 +161,15 @@ async fn thousands_at_once_each_hear_a_word() {
         serving.join_all().await;
     };
 
-    let heard = async {
-        let mut heard = 0;
-        while let Some(answer) = fleet.join_next().await {
-            heard += usize::from(answer.expect("no panic").is_ok_and(|answer| answer == "later"));
+    let count_replies = async {
+        let mut replies = 0;
+        while let Some(reply) = fleet.join_next().await {
+            replies += usize::from(reply.expect("no panic").is_ok_and(|reply| reply == "later"));
         }
-        heard
+        replies
     };
 
-    let ((), heard) = soon("all of them", async { tokio::join!(turning_away, heard) }).await;
-    assert_eq!(heard, FLEET);
+    let ((), replies) =
+        soon("all of them", async { tokio::join!(turning_away, count_replies) }).await;
+    assert_eq!(replies, FLEET);
 }

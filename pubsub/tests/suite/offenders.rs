@@ -1,4 +1,5 @@
-//! The ZMTP proxy counts violations by address, on both ports and on the minion's side as well.
+//! Tests that the ZMTP proxy records violations by address, on both ports of a master and on a
+//! minion.
 
 use crate::attacks::{Master, announce, attack, count, greeting, ready};
 use crate::support::{quick, soon, until, zmq};
@@ -9,10 +10,10 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// Connects from another address of this machine.
-async fn connect_from(last: u8, to: &Address) -> TcpStream {
+/// Connects to `to` from the loopback address 127.0.0.`last_octet`.
+async fn connect_from(last_octet: u8, to: &Address) -> TcpStream {
     let socket = TcpSocket::new_v4().expect("socket");
-    socket.bind((Ipv4Addr::new(127, 0, 0, last), 0).into()).expect("127/8 is all ours");
+    socket.bind((Ipv4Addr::new(127, 0, 0, last_octet), 0).into()).expect("127/8 is all ours");
     let to = format!("{}:{}", to.host(), to.port()).parse().expect("an address");
     soon("connect", socket.connect(to)).await.expect("connect")
 }
@@ -21,26 +22,30 @@ async fn connect_from(last: u8, to: &Address) -> TcpStream {
 async fn offenders_are_named_with_address_port_and_reason() {
     let mut master = Master::start(quick()).await;
     let [session, fanout] = master.ports();
+
+    // From 127.0.0.1, announce an oversized frame three times on one port and once on the other.
     for (address, times) in [(&session, 3), (&fanout, 1)] {
         for _ in 0..times {
             attack(address, &[greeting(), announce(1 << 40)].concat()).await;
         }
     }
 
-    let mut far = connect_from(77, &session).await;
-    far.write_all(&[0; 64]).await.expect("write");
+    // From 127.0.0.77, send an invalid greeting.
+    let mut other_peer = connect_from(77, &session).await;
+    other_peer.write_all(&[0; 64]).await.expect("write");
     until("all are counted", || {
         count(&master.counters.bad_greeting) == 1 && count(&master.counters.oversized) == 4
     })
     .await;
 
-    let violation = |last, port, reason, count| Violation {
-        address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, last)),
+    let violation = |last_octet, port, reason, count| Violation {
+        address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, last_octet)),
         port,
         reason,
         count,
     };
 
+    // The table has one row for each address, port and reason, and reports each only once.
     let violations = master.transport.violations();
     let top = violations.top();
     assert_eq!(top[0], violation(1, session.port(), "oversized", 3));
@@ -61,6 +66,8 @@ async fn one_address_does_not_take_what_others_need() {
     };
 
     let mut master = Master::start(limits).await;
+
+    // Flood both ports from one address.
     for address in master.ports() {
         let mut flood = Vec::new();
         for _ in 0..80 {
@@ -68,18 +75,19 @@ async fn one_address_does_not_take_what_others_need() {
         }
     }
 
+    // The flood hits both per-address limits, and other addresses are still served.
     let counters = master.counters.clone();
     until("what is too many is refused", || {
         count(&counters.refused_address) > 0 && count(&counters.refused_rate) > 0
     })
     .await;
     let violations = master.transport.violations().top();
-    let named = |reason| {
+    let is_listed = |reason| {
         violations.iter().any(|violation| {
             violation.reason == reason && violation.address == IpAddr::from([127, 0, 0, 66])
         })
     };
-    assert!(named("refused_address") && named("refused_rate"), "{violations:?}");
+    assert!(is_listed("refused_address") && is_listed("refused_rate"), "{violations:?}");
     master.still_serves().await;
 }
 
@@ -97,7 +105,7 @@ async fn a_flood_that_proves_nothing_gives_way() {
 
     until("the flood is inside", || count(&master.counters.accepted) >= 60).await;
 
-    // Well before the handshakes of the flood time out.
+    // Real minions get in long before the flood's handshakes time out.
     master.still_serves().await;
     let capability = Capability([9; 16]);
     master.fanout.admit(capability);
@@ -106,24 +114,25 @@ async fn a_flood_that_proves_nothing_gives_way() {
     drop(flood);
 }
 
-/// A port that does this to every client, for ever.
-async fn impostor(speech: Vec<Vec<u8>>, pause: Duration) -> Address {
+/// Starts a fake master and returns its address. It sends every client the chunks of `script`, with
+/// `pause` after each, and then reads until the client disconnects.
+async fn impostor(script: Vec<Vec<u8>>, pause: Duration) -> Address {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let address = Address::new("127.0.0.1", listener.local_addr().expect("address").port());
 
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let speech = speech.clone();
+            let script = script.clone();
             tokio::spawn(async move {
-                for bytes in speech.iter() {
+                for bytes in script.iter() {
                     if stream.write_all(bytes).await.is_err() {
                         return;
                     }
                     tokio::time::sleep(pause).await;
                 }
 
-                let mut heard = [0; 4096];
-                while let Ok(1..) = stream.read(&mut heard).await {}
+                let mut discarded = [0; 4096];
+                while let Ok(1..) = stream.read(&mut discarded).await {}
             });
         }
     });
@@ -135,12 +144,16 @@ async fn impostor(speech: Vec<Vec<u8>>, pause: Duration) -> Address {
 async fn a_minion_is_not_hurt_by_what_is_no_master() {
     let router = [greeting(), ready(&[("Socket-Type", b"ROUTER")])].concat();
     let publisher = [greeting(), ready(&[("Socket-Type", b"PUB")])].concat();
-    let named = [greeting(), ready(&[("Socket-Type", b"ROUTER"), ("Identity", b"x")])].concat();
-    let huge = |hello: &[u8]| [hello, &announce(1 << 40)].concat();
+    let with_identity =
+        [greeting(), ready(&[("Socket-Type", b"ROUTER"), ("Identity", b"x")])].concat();
+    let with_huge_frame = |hello: &[u8]| [hello, &announce(1 << 40)].concat();
 
     let long_ready = [greeting(), vec![6], (1_u64 << 35).to_be_bytes().to_vec()].concat();
     let slow: Vec<_> = greeting().iter().map(|byte| vec![*byte]).collect();
     let endless = vec![vec![0xff; 65_536]; 200];
+
+    // Each case has a name, the bytes that a fake master sends as its handshake, and the violation
+    // that the minion must record.
     let cases: [(&str, Vec<Vec<u8>>, &str); 8] = [
         ("silence", vec![], "timed_out"),
         ("one byte at a time", slow, "timed_out"),
@@ -148,7 +161,7 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         ("half a greeting", vec![greeting()[..40].to_vec()], "timed_out"),
         ("no more than a greeting", vec![greeting()], "timed_out"),
         ("a READY of 32 GiB", vec![long_ready], "oversized"),
-        ("a name for itself", vec![named], "bad_identity"),
+        ("a name for itself", vec![with_identity], "bad_identity"),
         (
             "another socket",
             vec![[greeting(), ready(&[("Socket-Type", b"REP")])].concat()],
@@ -156,31 +169,34 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         ),
     ];
 
-    let hasty = zmq(ConnectionLimits { handshake_timeout: Duration::from_millis(400), ..quick() });
+    // Both dialling and subscribing fail, so each violation is counted twice.
+    let short_timeout_transport =
+        zmq(ConnectionLimits { handshake_timeout: Duration::from_millis(400), ..quick() });
     let transport = zmq(quick());
-    for (what, speech, reason) in cases {
-        let transport = if reason == "timed_out" { &hasty } else { &transport };
-        let address = impostor(speech, Duration::from_millis(100)).await;
+    for (what, script, reason) in cases {
+        let transport = if reason == "timed_out" { &short_timeout_transport } else { &transport };
+        let address = impostor(script, Duration::from_millis(100)).await;
         let dialled = soon(what, transport.dial(&address)).await;
         let subscribed = soon(what, transport.subscribe(&address, Capability([1; 16]))).await;
         assert!(dialled.is_err() && subscribed.is_err(), "{what}");
 
-        let noted = transport
+        let recorded = transport
             .violations()
             .top()
             .into_iter()
             .find(|violation| violation.port == address.port());
-        let noted = noted.map(|violation| (violation.reason, violation.count));
-        assert_eq!(noted, Some((reason, 2)), "{what}");
+        let recorded = recorded.map(|violation| (violation.reason, violation.count));
+        assert_eq!(recorded, Some((reason, 2)), "{what}");
     }
 
-    // After the handshake: the dialling side learns that it is over, and nothing grows.
-    for (what, after) in [
-        ("a frame of a terabyte", huge(&router)),
+    // After a valid handshake, an invalid frame closes the session link and is recorded. No memory
+    // is reserved for it.
+    for (what, bytes_sent) in [
+        ("a frame of a terabyte", with_huge_frame(&router)),
         ("a message of two frames", [&router[..], b"\x01\x00\x00\x00"].concat()),
         ("flags that mean nothing", [&router[..], b"\x80\x00"].concat()),
     ] {
-        let address = impostor(vec![after], Duration::ZERO).await;
+        let address = impostor(vec![bytes_sent], Duration::ZERO).await;
         match soon(what, transport.dial(&address)).await {
             Ok(mut link) => {
                 let ended = soon(what, link.receiver.recv()).await;
@@ -197,12 +213,13 @@ async fn a_minion_is_not_hurt_by_what_is_no_master() {
         .await;
     }
 
-    for (what, after) in [
-        ("a frame of a terabyte", huge(&publisher)),
+    // A subscription fails and is recorded if the fake master does not send a valid welcome.
+    for (what, bytes_sent) in [
+        ("a frame of a terabyte", with_huge_frame(&publisher)),
         ("no welcome", [&publisher[..], b"\x00\x01x"].concat()),
         ("rubbish for a welcome", [&publisher[..], b"\xff\xff\xff"].concat()),
     ] {
-        let address = impostor(vec![after], Duration::ZERO).await;
+        let address = impostor(vec![bytes_sent], Duration::ZERO).await;
         assert!(
             soon(what, transport.subscribe(&address, Capability([1; 16]))).await.is_err(),
             "{what}"

@@ -1,4 +1,4 @@
-//! Sessions and sealed broadcasts over every transport.
+//! Tests of encrypted sessions and sealed broadcasts, run over every transport.
 
 use crate::support::{anywhere, connected, ending, soon, transports};
 use bytes::Bytes;
@@ -53,7 +53,7 @@ fn minion_credentials(ca: &Identity) -> MinionCredentials {
     }
 }
 
-/// Both ends of a handshake over a new link.
+/// Runs the session handshake over a new link, and returns the minion's and the master's results.
 async fn meet(
     transport: &dyn Transport,
     listener: &mut dyn Listener,
@@ -70,6 +70,7 @@ async fn meet(
     .await
 }
 
+/// Returns a message from a minion with a payload of `bytes` bytes.
 fn facts(bytes: usize) -> ToMaster {
     let mut facts = Map::new();
     facts.insert("text".into(), Value::String("x".repeat(bytes)));
@@ -92,35 +93,41 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
         );
         assert_eq!(minion.certificate.master, MasterId(1));
 
+        // Send messages of many sizes to the master while it sends pongs to the minion.
         let mut to_master = minion.sender;
         let mut from_master = minion.receiver;
         let mut to_minion = served.sender;
         let mut from_minion = served.receiver;
         let sizes = [0, 10, 65_500, 65_600, 200_000, SESSION_MESSAGE_BYTES_MAX - 200];
-        let up = async {
+        let minion_sends = async {
             for len in sizes {
                 to_master.send(&facts(len)).await.expect(name);
             }
         };
-        let down = async {
+        let master_sends = async {
             for sequence in 0..100 {
                 to_minion.send(&ToMinion::Pong { sequence, quorum: true }).await.expect(name);
             }
         };
-        let at_master = async {
+        let master_receives = async {
             for len in sizes {
                 assert!(from_minion.recv().await.expect(name) == facts(len), "{name}: {len} bytes");
             }
         };
 
-        let at_minion = async {
+        let minion_receives = async {
             for sequence in 0..100 {
-                let expect = ToMinion::Pong { sequence, quorum: true };
-                assert_eq!(from_master.recv().await.expect(name), expect, "{name}");
+                let expected = ToMinion::Pong { sequence, quorum: true };
+                assert_eq!(from_master.recv().await.expect(name), expected, "{name}");
             }
         };
 
-        soon(name, async { tokio::join!(up, down, at_master, at_minion) }).await;
+        soon(name, async {
+            tokio::join!(minion_sends, master_sends, master_receives, minion_receives)
+        })
+        .await;
+
+        // An oversized message is rejected, but the session stays usable.
         let large = to_master.send(&facts(SESSION_MESSAGE_BYTES_MAX)).await;
         assert!(matches!(large, Err(SessionError::Large { .. })), "{name}: {large:?}");
 
@@ -133,6 +140,7 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
             ToMaster::Ping { sequence: 1, round_trip_us: None }
         );
 
+        // A message that the master sends just before closing still arrives.
         let bye = ToMinion::Bye { reason: "drain".into(), retry_after_ms: 5 };
         to_minion.send(&bye).await.expect(name);
         drop((to_minion, from_minion));
@@ -153,6 +161,8 @@ async fn a_master_that_does_not_prove_itself_gets_no_session_and_no_name() {
     for (name, transport) in transports() {
         let mut listener = transport.listen(&anywhere()).await.expect(name);
         let minion = minion_credentials(&ca);
+
+        // The master's certificate is from another CA.
         let foreign = master_credentials(&other, identity(2));
         let (refused, served) = meet(&*transport, &mut *listener, &minion, &foreign).await;
         let refused = refused.err().expect(name);
@@ -170,6 +180,7 @@ async fn a_master_that_does_not_prove_itself_gets_no_session_and_no_name() {
             served.map(|served| served.minion).ok()
         );
 
+        // The master has a valid certificate, but not the matching private key.
         let thief =
             MasterCredentials { identity: identity(66), ..master_credentials(&ca, identity(2)) };
         let (refused, served) = meet(&*transport, &mut *listener, &minion, &thief).await;
@@ -247,16 +258,18 @@ async fn broadcasts_are_sealed_rekeyed_and_refused_when_forged() {
         publisher.publish(&keepalive(1)).expect(name);
         assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(1));
 
+        // Garbage and a frame signed with the wrong identity are skipped and counted.
         fanout.publish(Bytes::from_static(b"rubbish"));
-        let mut insider =
+        let mut impostor =
             Publisher::new(fanout.clone(), MasterId(1), identity(66), Arc::new(SystemEntropy));
-        insider.publish(&keepalive(666)).expect(name);
+        impostor.publish(&keepalive(666)).expect(name);
         publisher.publish(&keepalive(2)).expect(name);
         assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(2));
 
         let refused = subscriber.refused();
         assert_eq!((refused.malformed, refused.forged, refused.total()), (1, 1, 2), "{name}");
 
+        // Frames under a new key are held back until the subscriber has that key.
         let key = publisher.rekey();
         publisher.publish(&keepalive(3)).expect(name);
         publisher.publish(&keepalive(4)).expect(name);
@@ -268,6 +281,7 @@ async fn broadcasts_are_sealed_rekeyed_and_refused_when_forged() {
         assert_eq!(soon(name, subscriber.recv()).await.expect(name), keepalive(4));
         assert_eq!(subscriber.refused().total(), 2, "{name}: frames that waited are not refused");
 
+        // Revoking the capability ends the subscription.
         publisher.revoke(grant.capability);
         let end = soon(name, subscriber.recv()).await;
         assert!(matches!(end, Err(TransportError::Closed { .. })), "{name}: {end:?}");
@@ -282,6 +296,8 @@ async fn a_minion_that_is_sent_away_with_a_slot_comes_back_with_its_ticket() {
         let mut listener = transport.listen(&anywhere()).await.expect(name);
         let master = master_credentials(&ca, identity(2));
         let minion = minion_credentials(&ca);
+
+        // On the first attempt, the master turns the minion away with a slot and a ticket.
         let (link, served) = connected(&*transport, &mut *listener).await;
         let slot = Slot { wait_ms: 120, ticket: Some(ticket) };
         let turning_away = async {
@@ -289,22 +305,24 @@ async fn a_minion_that_is_sent_away_with_a_slot_comes_back_with_its_ticket() {
             assert_eq!(caller.ticket(), None, "{name}");
             caller.turn_away(slot, TIMEOUT).await.expect(name);
         };
-        let asking = Session::open(link, &minion, &SystemEntropy, TIMEOUT);
-        let (asked, ()) = soon(name, async { tokio::join!(asking, turning_away) }).await;
-        let Some(SessionError::Slot { slot: given, .. }) = asked.err() else {
+        let opening = Session::open(link, &minion, &SystemEntropy, TIMEOUT);
+        let (opened, ()) = soon(name, async { tokio::join!(opening, turning_away) }).await;
+        let Some(SessionError::Slot { slot: assigned, .. }) = opened.err() else {
             panic!("{name}: no slot")
         };
 
-        assert_eq!(given, slot, "{name}");
+        assert_eq!(assigned, slot, "{name}");
 
+        // On the second attempt, the minion presents the ticket and gets a working session.
         let (link, served) = connected(&*transport, &mut *listener).await;
         let serving = async {
             let caller = Caller::listen(served, TIMEOUT).await.expect(name);
             assert_eq!(caller.ticket(), Some(ticket), "{name}");
             caller.serve(&master, &SystemEntropy, &SystemClock::new(), TIMEOUT).await.expect(name)
         };
-        let asking = Session::open_at_slot(link, &minion, given.ticket, &SystemEntropy, TIMEOUT);
-        let (mut session, served) = soon(name, async { tokio::join!(asking, serving) }).await;
+        let opening =
+            Session::open_at_slot(link, &minion, assigned.ticket, &SystemEntropy, TIMEOUT);
+        let (mut session, served) = soon(name, async { tokio::join!(opening, serving) }).await;
         let session = session.as_mut().expect(name);
         assert_eq!(served.minion, minion.minion, "{name}");
 

@@ -1,5 +1,5 @@
-//! Peers that take nothing, hold on to nothing, or will not end: each is cut in time, and no other
-//! peer notices.
+//! Tests with peers that stop reading, send large frames too early, or end abruptly. Each offender
+//! is disconnected in time, and no other peer is affected.
 
 use crate::attacks::{Master, announce, count, greeting, ready};
 use crate::support::{connected, fast_forward, pattern, quick, soon, until};
@@ -10,7 +10,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-/// A stranger's connection that reads next to nothing: its receive buffer is as small as there is.
+/// Connects to `to` with the smallest possible receive buffer, so that the connection stalls
+/// quickly when the test does not read from it.
 async fn hard_of_hearing(to: &Address) -> TcpStream {
     let socket = TcpSocket::new_v4().expect("socket");
     socket.set_recv_buffer_size(1).expect("the smallest there is");
@@ -23,6 +24,8 @@ async fn a_subscriber_that_takes_nothing_is_cut_however_little_waits_for_it() {
     let limits = ConnectionLimits { stall_timeout: Duration::from_millis(300), ..quick() };
     let mut master = Master::start(limits).await;
     let [_, fanout] = master.ports();
+
+    // Add a subscriber that never reads.
     let capability = Capability([7; 16]);
     master.fanout.admit(capability);
     let mut stream = hard_of_hearing(&fanout).await;
@@ -37,7 +40,7 @@ async fn a_subscriber_that_takes_nothing_is_cut_however_little_waits_for_it() {
     stream.write_all(&hello.concat()).await.expect("write");
     until("it is in", || master.fanout.subscribers() == 2).await;
 
-    // Far less than its queue may hold, and more than the two sockets between keep.
+    // Publish more than the two TCP sockets can buffer, but far less than the queue's limit.
     let mut published = 0;
     while count(&master.counters.evicted) == 0 && published < 100 {
         master.fanout.publish(pattern(published, 16 * 1024));
@@ -62,6 +65,7 @@ async fn a_minion_that_stops_reading_its_session_is_cut_and_what_waits_is_bounde
     let mut link = soon("accept", master.listener.accept()).await.expect("accept");
     assert_eq!(soon("hello", link.receiver.recv()).await.expect("recv"), "hi");
 
+    // Keep sending to the minion, which never reads, until the link fails.
     let mut sent = 0;
     let ended = soon("it is cut", async {
         loop {
@@ -89,7 +93,8 @@ async fn a_stranger_is_not_believed_a_large_frame_before_it_has_proved_itself() 
     let _link = soon("accept", master.listener.accept()).await.expect("accept");
     fast_forward("it is cut", || count(&master.counters.oversized) == 1).await;
 
-    // A peer that has been sent an answer and a second message may send frames of full size.
+    // Once the master has sent a peer two messages, the peer counts as authenticated and may send
+    // frames of full size.
     let (mut minion, mut served) = connected(&master.transport, &mut *master.listener).await;
     for number in 0..2 {
         served.sender.send(pattern(number, 100)).await.expect("send");
@@ -102,7 +107,7 @@ async fn a_stranger_is_not_believed_a_large_frame_before_it_has_proved_itself() 
 }
 
 /// A minion with a large return in its outbox sends it as soon as its own part of the handshake is
-/// done.
+/// done. That is before the master's proxy treats it as authenticated.
 #[tokio::test]
 async fn a_large_frame_that_comes_before_the_proof_waits_for_it() {
     let limits = ConnectionLimits { unproven_frame_bytes_max: 4096, ..quick() };
@@ -112,7 +117,8 @@ async fn a_large_frame_that_comes_before_the_proof_waits_for_it() {
         minion.sender.send(pattern(number, 60_000)).await.expect("send");
     }
 
-    // Long enough for the frames to arrive at a ZMTP proxy that does not know yet whose they are.
+    // Let the frames reach the proxy while the minion is still unauthenticated. The master's second
+    // message then marks it as authenticated.
     tokio::time::sleep(Duration::from_millis(100)).await;
     for number in 0..2 {
         served.sender.send(pattern(number, 100)).await.expect("send");
@@ -134,6 +140,8 @@ async fn a_large_frame_that_comes_before_the_proof_waits_for_it() {
 async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
     let mut master = Master::start(quick()).await;
     let [session, _] = master.ports();
+
+    // Send one heartbeat after the handshake, and expect its context back.
     let mut stream = TcpStream::connect((session.host(), session.port())).await.expect("connect");
     let dealer = [greeting(), ready(&[("Socket-Type", b"DEALER")])].concat();
     stream
@@ -141,17 +149,17 @@ async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
         .await
         .expect("write");
 
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     let pong = b"\x04\x09\x04PONGabcd";
     soon("pong", async {
-        while !heard.windows(pong.len()).any(|window| window == pong) {
-            assert_ne!(stream.read_buf(&mut heard).await.expect("read"), 0, "it was cut");
+        while !received.windows(pong.len()).any(|window| window == pong) {
+            assert_ne!(stream.read_buf(&mut received).await.expect("read"), 0, "it was cut");
         }
     })
     .await;
     let _link = soon("accept", master.listener.accept()).await.expect("accept");
 
-    // The client stops reading the answers here.
+    // Flood the master with heartbeats without reading the replies.
     let flood = b"\x04\x0b\x04PING\x00\x64abcd".repeat(1000);
     for _ in 0..200 {
         if tokio::time::timeout(Duration::from_millis(200), stream.write_all(&flood)).await.is_err()
@@ -177,6 +185,7 @@ async fn a_dead_connections_reset_does_not_reach_the_one_after_it() {
         let mut stale = soon("accept", master.listener.accept()).await.expect("accept");
         assert_eq!(soon("old", stale.receiver.recv()).await.expect("recv"), "old");
 
+        // Open a second link, then reset the first connection.
         let (mut minion, mut served) = connected(&master.transport, &mut *master.listener).await;
         old.set_zero_linger().expect("linger");
         drop(old);

@@ -1,4 +1,4 @@
-//! Two transports with one face, and what every test needs.
+//! Helpers that all tests of the suite share, including the list of transports to test.
 
 use bytes::Bytes;
 use saltern_pubsub::memory::MemoryNetwork;
@@ -9,17 +9,17 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Nothing on loopback takes longer, even on a busy machine; a test that waits this long has
-/// failed.
+/// The time after which a waiting test fails. Nothing on loopback takes this long, even on a busy
+/// machine.
 pub const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Both transports, by name.
+/// Returns the in-memory transport and the ZeroMQ transport, each with its name.
 pub fn transports() -> [(&'static str, Arc<dyn Transport>); 2] {
     [("memory", Arc::new(MemoryNetwork::new().host("127.0.0.1"))), ("zmq", Arc::new(zmq(quick())))]
 }
 
-/// Limits with time-outs that no busy machine reaches, and for links that carry anything without a
-/// handshake.
+/// Returns limits for tests. Even a busy machine does not reach their timeouts, and links accept
+/// full-size messages without a session handshake.
 pub fn quick() -> ConnectionLimits {
     ConnectionLimits {
         connections_max: 1000,
@@ -34,12 +34,13 @@ pub fn zmq(limits: ConnectionLimits) -> ZmqTransport {
     ZmqTransport::new(limits).expect("a private directory")
 }
 
-/// Any free port.
+/// Returns a loopback address that binds to any free port.
 pub fn anywhere() -> Address {
     Address::new("127.0.0.1", 0)
 }
 
-/// Waits for `future`, but not for ever.
+/// Awaits `future` and returns its output. Panics with `what` in the message if that takes longer
+/// than the test timeout.
 pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(PATIENCE, future).await {
         Ok(value) => value,
@@ -47,24 +48,25 @@ pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     }
 }
 
-/// Waits until `holds`.
-pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+/// Polls `condition` until it is true. Panics with `what` in the message after the test timeout.
+pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     soon(what, async {
-        while !holds() {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     })
     .await;
 }
 
-/// Lets time fly until `holds`: for what a time-out brings about.
-pub async fn fast_forward(what: &str, holds: impl FnMut() -> bool) {
+/// Polls `condition` until it is true, with tokio's clock paused so that timeouts fire without a
+/// real wait.
+pub async fn fast_forward(what: &str, condition: impl FnMut() -> bool) {
     tokio::time::pause();
-    until(what, holds).await;
+    until(what, condition).await;
     tokio::time::resume();
 }
 
-/// Both ends of a new link.
+/// Opens a new link to `listener`, and returns the dialling end and the accepting end.
 pub async fn connected(transport: &dyn Transport, listener: &mut dyn Listener) -> (Link, Link) {
     let address = listener.address();
     let (ours, theirs) =
@@ -72,7 +74,7 @@ pub async fn connected(transport: &dyn Transport, listener: &mut dyn Listener) -
     (ours.expect("dial"), theirs.expect("accept"))
 }
 
-/// The error with which a receiver ends, after whatever it still had.
+/// Discards the remaining messages of `receiver`, and returns the error with which it ends.
 pub async fn ending(receiver: &mut dyn LinkReceiver) -> TransportError {
     soon("the end of a link", async {
         loop {
@@ -84,7 +86,7 @@ pub async fn ending(receiver: &mut dyn LinkReceiver) -> TransportError {
     .await
 }
 
-/// `len` bytes that differ from one `number` to the next.
+/// Returns `len` bytes of test data, whose content depends on `number`.
 pub fn pattern(number: usize, len: usize) -> Bytes {
     (0..len).map(|at| u8::try_from((at * 31 + number * 7) % 251).expect("below 251")).collect()
 }

@@ -1,4 +1,4 @@
-//! One suite over every transport: what a link and a fan-out promise.
+//! Tests of the guarantees that links and fan-outs give, run over every transport.
 
 use crate::support::{anywhere, connected, ending, pattern, quick, soon, transports, until, zmq};
 use bytes::Bytes;
@@ -14,10 +14,13 @@ async fn messages_arrive_in_order_both_ways_whatever_their_size() {
         let mut listener = transport.listen(&anywhere()).await.expect(name);
         let (mut minion, mut master) = connected(&*transport, &mut *listener).await;
         let sizes = [0, 1, 255, 256, 4096, NOISE_MESSAGE_BYTES_MAX, 7, NOISE_MESSAGE_BYTES_MAX, 0];
+
+        // The minion sends messages of many sizes, the master echoes them, and the minion checks
+        // them, all concurrently.
         let send_all = async {
             for round in 0..20 {
-                for (at, len) in sizes.into_iter().enumerate() {
-                    minion.sender.send(pattern(round + at, len)).await.expect(name);
+                for (index, len) in sizes.into_iter().enumerate() {
+                    minion.sender.send(pattern(round + index, len)).await.expect(name);
                 }
             }
         };
@@ -31,10 +34,10 @@ async fn messages_arrive_in_order_both_ways_whatever_their_size() {
 
         let check_all = async {
             for round in 0..20 {
-                for (at, len) in sizes.into_iter().enumerate() {
+                for (index, len) in sizes.into_iter().enumerate() {
                     let message = minion.receiver.recv().await.expect(name);
                     assert!(
-                        message == pattern(round + at, len),
+                        message == pattern(round + index, len),
                         "{name}: round {round}, {len} bytes"
                     );
                 }
@@ -42,6 +45,8 @@ async fn messages_arrive_in_order_both_ways_whatever_their_size() {
         };
 
         soon(name, async { tokio::join!(send_all, echo_all, check_all) }).await;
+
+        // A message above the size limit is rejected.
         let large = minion.sender.send(Bytes::from(vec![0; NOISE_MESSAGE_BYTES_MAX + 1])).await;
         assert!(matches!(large, Err(TransportError::Protocol { .. })), "{name}: {large:?}");
     }
@@ -64,6 +69,8 @@ async fn what_was_sent_before_closing_arrives_and_then_the_end() {
     for (name, transport) in transports() {
         let mut listener = transport.listen(&anywhere()).await.expect(name);
         let (mut minion, mut master) = connected(&*transport, &mut *listener).await;
+
+        // The master sends a message and closes. The minion gets the message, then an error.
         master.sender.send(Bytes::from_static(b"bye")).await.expect(name);
         drop(master);
         assert_eq!(soon(name, minion.receiver.recv()).await.expect(name), "bye");
@@ -72,6 +79,7 @@ async fn what_was_sent_before_closing_arrives_and_then_the_end() {
         assert!(matches!(end, TransportError::Closed { .. }), "{name}: {end}");
         assert!(minion.receiver.recv().await.is_err(), "{name}: the end is final");
 
+        // Sending on the closed link eventually fails too.
         let refused = soon(name, async {
             loop {
                 if let Err(error) = minion.sender.send(Bytes::from_static(b"anyone?")).await {
@@ -83,6 +91,7 @@ async fn what_was_sent_before_closing_arrives_and_then_the_end() {
 
         assert!(matches!(refused.await, TransportError::Closed { .. }), "{name}");
 
+        // The same holds when the minion closes first.
         let (mut minion, mut master) = connected(&*transport, &mut *listener).await;
         minion.sender.send(Bytes::from_static(b"bye")).await.expect(name);
         drop(minion);
@@ -112,7 +121,7 @@ async fn a_sender_waits_for_a_receiver_that_does_not_take() {
         let mut listener = transport.listen(&anywhere()).await.expect(name);
         let (mut minion, mut master) = connected(&*transport, &mut *listener).await;
 
-        // Far more than both windows and all of the system's buffers.
+        // Try to send far more than both flow-control windows and the kernel's buffers can hold.
         let count = 1000;
         let len = NOISE_MESSAGE_BYTES_MAX;
         let mut sent = 0;
@@ -140,6 +149,7 @@ async fn two_hundred_sessions_at_once_do_not_mix() {
         let mut listener = transport.listen(&anywhere()).await.expect(name);
         let address = listener.address();
 
+        // The server echoes every message on every link.
         let serving = tokio::spawn(async move {
             while let Ok(mut link) = listener.accept().await {
                 tokio::spawn(async move {
@@ -152,6 +162,7 @@ async fn two_hundred_sessions_at_once_do_not_mix() {
             }
         });
 
+        // Each of 200 clients must get exactly its own messages back.
         let mut sessions = tokio::task::JoinSet::new();
         for number in 0..200 {
             let transport = transport.clone();
@@ -209,26 +220,31 @@ async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
         let address = fanout.address();
         fanout.publish(Bytes::from_static(b"before anyone listens"));
 
+        // Add 30 subscribers, and publish one numbered frame after each has joined.
         let mut subscribers = Vec::new();
         for number in 0..30 {
             let capability = Capability([number; 16]);
             fanout.admit(capability);
             subscribers
                 .push(soon(name, transport.subscribe(&address, capability)).await.expect(name));
-            // Published while others subscribe: every admitted subscriber gets it.
+            // This frame must reach every subscriber admitted so far, even while others are
+            // joining.
             fanout.publish(pattern(usize::from(number), 50));
         }
 
         assert_eq!(fanout.subscribers(), 30, "{name}");
+
+        // Publish frames of various sizes to all of them.
         let sizes = [1, 300, 70_000, FANOUT_FRAME_BYTES_MAX, 5];
-        for (at, len) in sizes.into_iter().enumerate() {
-            fanout.publish(pattern(at, len));
+        for (index, len) in sizes.into_iter().enumerate() {
+            fanout.publish(pattern(index, len));
         }
 
+        // Each subscriber gets every frame that was published after it joined, in order.
         for (number, subscriber) in subscribers.iter_mut().enumerate() {
             let mut frame = soon(name, subscriber.recv()).await.expect(name);
 
-            // What was published just before it came may still have been on its way out.
+            // Skip frames that were published just before it joined and were still in flight.
             for before in 0..number {
                 if frame == pattern(before, 50) {
                     frame = soon(name, subscriber.recv()).await.expect(name);
@@ -241,12 +257,13 @@ async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
                 assert_eq!(frame, pattern(later, 50), "{name}: subscriber {number}");
             }
 
-            for (at, len) in sizes.into_iter().enumerate() {
+            for (index, len) in sizes.into_iter().enumerate() {
                 let frame = soon(name, subscriber.recv()).await.expect(name);
-                assert!(frame == pattern(at, len), "{name}: subscriber {number}, {len} bytes");
+                assert!(frame == pattern(index, len), "{name}: subscriber {number}, {len} bytes");
             }
         }
 
+        // Dropping the fan-out ends the remaining subscription and frees the port.
         drop(subscribers);
         until(name, || fanout.subscribers() == 0).await;
         let capability = Capability([77; 16]);
@@ -267,9 +284,13 @@ async fn a_capability_opens_once_and_until_it_is_revoked() {
         let address = fanout.address();
         let invited = Capability([1; 16]);
         let other = Capability([2; 16]);
-        let stranger = soon(name, transport.subscribe(&address, invited)).await.err().expect(name);
-        assert!(matches!(stranger, TransportError::Closed { .. }), "{name}: {stranger}");
 
+        // A capability that was never admitted is rejected.
+        let not_admitted =
+            soon(name, transport.subscribe(&address, invited)).await.err().expect(name);
+        assert!(matches!(not_admitted, TransportError::Closed { .. }), "{name}: {not_admitted}");
+
+        // An admitted capability works only once.
         fanout.admit(invited);
         fanout.admit(other);
         let mut first = soon(name, transport.subscribe(&address, invited)).await.expect(name);
@@ -277,12 +298,15 @@ async fn a_capability_opens_once_and_until_it_is_revoked() {
         let twice = soon(name, transport.subscribe(&address, invited)).await.err().expect(name);
         assert!(matches!(twice, TransportError::Closed { .. }), "{name}: {twice}");
 
+        // Revoking a capability disconnects only the subscriber that used it.
         fanout.revoke(invited);
         assert!(matches!(ending(&mut *first).await, TransportError::Closed { .. }), "{name}");
         fanout.publish(Bytes::from_static(b"for the other"));
         assert_eq!(soon(name, second.recv()).await.expect(name), "for the other");
 
         until(name, || fanout.subscribers() == 1).await;
+
+        // A capability that is revoked before use is rejected.
         let unused = Capability([3; 16]);
         fanout.admit(unused);
         fanout.revoke(unused);
@@ -305,6 +329,9 @@ async fn a_subscriber_that_does_not_drain_is_cut_and_the_others_go_on() {
         let mut slow = soon(name, transport.subscribe(&address, slow)).await.expect(name);
 
         let mut quick = soon(name, transport.subscribe(&address, quick)).await.expect(name);
+
+        // Publish until the subscriber that never reads is disconnected. The other reads every
+        // frame.
         let len = FANOUT_FRAME_BYTES_MAX / 2;
         let mut published = 0;
         while fanout.subscribers() == 2 {
@@ -329,6 +356,8 @@ async fn a_burst_reaches_many_subscribers_without_a_hole() {
     for (name, transport) in transports() {
         let fanout = transport.fanout(&anywhere()).await.expect(name);
         let address = fanout.address();
+
+        // Start 50 subscribers, each of which expects all 2000 frames in order.
         let mut readers = tokio::task::JoinSet::new();
         for number in 0..50 {
             let capability = Capability([number; 16]);
@@ -336,15 +365,15 @@ async fn a_burst_reaches_many_subscribers_without_a_hole() {
             let mut subscriber =
                 soon(name, transport.subscribe(&address, capability)).await.expect(name);
             readers.spawn(async move {
-                for at in 0..2000 {
-                    assert_eq!(subscriber.recv().await.expect("frame"), pattern(at, 200));
+                for index in 0..2000 {
+                    assert_eq!(subscriber.recv().await.expect("frame"), pattern(index, 200));
                 }
             });
         }
 
-        for at in 0..2000 {
-            fanout.publish(pattern(at, 200));
-            if at % 100 == 0 {
+        for index in 0..2000 {
+            fanout.publish(pattern(index, 200));
+            if index % 100 == 0 {
                 tokio::task::yield_now().await;
             }
         }
@@ -366,10 +395,11 @@ async fn a_partition_stalls_and_heals_and_a_dial_into_it_times_out() {
     let mut listener = master.listen(&Address::new("0.0.0.0", 4506)).await.expect("listen");
     assert_eq!(listener.address(), Address::new("m1", 4506));
 
-    let (mut up, mut down) = connected(&minion, &mut *listener).await;
+    // A partition holds messages back, and makes a new dial time out.
+    let (mut minion_end, mut master_end) = connected(&minion, &mut *listener).await;
     network.partition("minion", "m1");
-    up.sender.send(Bytes::from_static(b"held up")).await.expect("sent");
-    let stalled = tokio::time::timeout(Duration::from_secs(60), down.receiver.recv()).await;
+    minion_end.sender.send(Bytes::from_static(b"held up")).await.expect("sent");
+    let stalled = tokio::time::timeout(Duration::from_secs(60), master_end.receiver.recv()).await;
     assert!(stalled.is_err(), "a partition lets nothing through");
 
     let dialled = minion.dial(&listener.address()).await.err().expect("partitioned");
@@ -378,24 +408,28 @@ async fn a_partition_stalls_and_heals_and_a_dial_into_it_times_out() {
         "{dialled}"
     );
 
+    // Healing delivers the held message. A one-way partition leaves the other direction open.
     network.heal("m1", "minion");
-    assert_eq!(soon("healed", down.receiver.recv()).await.expect("arrived"), "held up");
+    assert_eq!(soon("healed", master_end.receiver.recv()).await.expect("arrived"), "held up");
     network.partition_one_way("m1", "minion");
-    up.sender.send(Bytes::from_static(b"one way")).await.expect("sent");
-    assert_eq!(soon("open way", down.receiver.recv()).await.expect("arrived"), "one way");
+    minion_end.sender.send(Bytes::from_static(b"one way")).await.expect("sent");
+    assert_eq!(soon("open way", master_end.receiver.recv()).await.expect("arrived"), "one way");
 
+    // The minion only learns that a frozen host closed the link after the host is thawed.
     network.heal_all();
     network.freeze("m1");
-    drop(down);
-    let silent = tokio::time::timeout(Duration::from_secs(60), up.receiver.recv()).await;
+    drop(master_end);
+    let silent = tokio::time::timeout(Duration::from_secs(60), minion_end.receiver.recv()).await;
     assert!(silent.is_err(), "a frozen host does not even close its links");
 
     network.thaw("m1");
-    assert!(matches!(ending(&mut *up.receiver).await, TransportError::Closed { .. }));
-    let (mut up, mut down) = connected(&minion, &mut *listener).await;
+    assert!(matches!(ending(&mut *minion_end.receiver).await, TransportError::Closed { .. }));
+
+    // Dropping links closes both ends, and a new link can be opened at once.
+    let (mut minion_end, mut master_end) = connected(&minion, &mut *listener).await;
     network.drop_links("m1", "minion");
-    ending(&mut *up.receiver).await;
-    ending(&mut *down.receiver).await;
+    ending(&mut *minion_end.receiver).await;
+    ending(&mut *master_end.receiver).await;
     connected(&minion, &mut *listener).await;
 }
 
@@ -426,7 +460,7 @@ async fn names_are_looked_up_and_unknown_ones_named() {
     let transport = zmq(quick());
     let listener = transport.listen(&Address::new("localhost", 0)).await.expect("listen");
     soon("dial by name", transport.dial(&listener.address())).await.expect("localhost is known");
-    // A label of 64 characters exists nowhere, which the resolver knows without asking the network.
+    // A label of 64 characters is invalid, so the resolver fails without a network query.
     let nowhere = Address::new(format!("{}.invalid", "x".repeat(64)), 4506);
     let unknown = soon("dial", transport.dial(&nowhere)).await.err();
     assert!(matches!(&unknown, Some(TransportError::Address { .. })), "{unknown:?}");
