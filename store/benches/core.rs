@@ -1,13 +1,14 @@
-//! What one core does with the log and the state: append, apply, decode.
+//! Single-core benchmarks of appending, applying and decoding log entries. Run them with
 //! `cargo bench -p saltern-store`.
 //!
-//! Whole figures, with disks and other masters, are `ops/bench raft`'s; these tell which of the
-//! three became slower.
+//! `ops/bench raft` measures end to end, with disks and other masters. These benchmarks show which
+//! of the three steps has become slower.
 
 #[allow(dead_code, reason = "it is shared with the tests, which use more of it")]
 #[path = "../tests/store/entry.rs"]
 mod entry;
 #[allow(dead_code, reason = "it is shared with the tests, which use more of it")]
+#[allow(clippy::unwrap_used, reason = "it is test code, which may panic")]
 #[path = "../tests/store/world.rs"]
 mod world;
 
@@ -22,26 +23,30 @@ use saltern_wire::{JobId, LogicalTime, MasterId, Ordinal, RequestId, Value};
 use std::sync::mpsc;
 use world::{Bench, World};
 
-/// Bytes of a payload.
+/// The size of each payload, in bytes.
 const PAYLOAD_BYTES: usize = 256;
 
-/// Returns of one entry, as the inbox puts them together.
+/// The number of returns in one log entry, as a master's inbox batches them.
 const RETURNS: u32 = 256;
 
-/// Entries of one group.
+/// The number of log entries that are appended or applied together.
 const GROUP: u64 = 64;
 
 fn main() {
     divan::main();
 }
 
-/// One group of entries through queue, write and sync: on this disk, and in memory for what it
-/// costs the processor.
+/// Measures queueing, writing and syncing one group of log entries. The in-memory engine shows the
+/// CPU cost alone.
 #[divan::bench(args = ["memory", "rocks"])]
 fn append(bencher: Bencher<'_, '_>, engine: &str) {
-    let bench = engine_named(engine);
-    let log =
-        Log::<Entry>::open(&*bench.engine, &bench.dir("log"), FlushBy::Thread, StoreHealth::new());
+    let storage = engine_named(engine);
+    let log = Log::<Entry>::open(
+        &*storage.engine,
+        &storage.dir("log"),
+        FlushBy::Thread,
+        StoreHealth::new(),
+    );
     let log = log.expect("a new log");
     let mut next = 1;
     bencher.counter(ItemsCount::new(GROUP)).bench_local(|| {
@@ -55,47 +60,47 @@ fn append(bencher: Bencher<'_, '_>, engine: &str) {
     });
 }
 
-/// An entry full of returns that are owed.
+/// Measures applying one log entry that is full of returns for an open job.
 #[divan::bench(args = ["memory", "rocks"])]
 fn apply_returns(bencher: Bencher<'_, '_>, engine: &str) {
-    let bench = engine_named(engine);
-    let mut world = World::new(&bench);
-    world.run(world::bootstrap()).expect("a fresh state");
+    let storage = engine_named(engine);
+    let mut replica = World::new(&storage);
+    replica.run(world::bootstrap()).expect("a fresh state");
     let names: Vec<String> = (0..RETURNS).map(|number| format!("minion-{number}")).collect();
-    world.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    replica.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
     let ordinals: Vec<u32> = (1..=RETURNS).collect();
-    let state = world.state.clone();
+    let tables = replica.state.clone();
     let bencher = bencher.counter(ItemsCount::new(RETURNS)).with_inputs(|| {
-        world.pass(1);
-        let jid = world.open(1, &ordinals);
-        world.item(record(jid))
+        replica.pass(1);
+        let jid = replica.open(1, &ordinals);
+        replica.item(record(jid))
     });
-    bencher.bench_local_values(|item| state.apply(&[item]).expect("it follows"));
+    bencher.bench_local_values(|item| tables.apply(&[item]).expect("it follows"));
 }
 
-/// As many entries of one mine value each, in one call.
+/// Measures applying a group of log entries in one call, each with a single mine value.
 #[divan::bench(args = ["memory", "rocks"])]
 fn apply_single(bencher: Bencher<'_, '_>, engine: &str) {
-    let bench = engine_named(engine);
-    let mut world = World::new(&bench);
-    world.run(world::bootstrap()).expect("a fresh state");
+    let storage = engine_named(engine);
+    let mut replica = World::new(&storage);
+    replica.run(world::bootstrap()).expect("a fresh state");
     let names: Vec<String> = (0..GROUP).map(|number| format!("minion-{number}")).collect();
-    world.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
-    let state = world.state.clone();
+    replica.enrol(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    let tables = replica.state.clone();
 
     let mut counter = 0;
     let bencher = bencher.counter(ItemsCount::new(GROUP)).with_inputs(|| {
         counter += 1;
         let items = (1..=GROUP).map(|minion| {
             let command = note(Ordinal(u32::try_from(minion).expect("few")), counter);
-            world.item_as(Some(request(counter * GROUP + minion)), command)
+            replica.item_as(Some(request(counter * GROUP + minion)), command)
         });
         items.collect::<Vec<_>>()
     });
-    bencher.bench_local_values(|items| state.apply(&items).expect("they follow"));
+    bencher.bench_local_values(|items| tables.apply(&items).expect("they follow"));
 }
 
-/// An entry full of returns, as a follower reads it.
+/// Measures decoding a log entry that is full of returns, as a follower does.
 #[divan::bench]
 fn decode(bencher: Bencher<'_, '_>) {
     let jid = JobId::mint(LogicalTime::from_unix_micros(world::BEGIN), 0);

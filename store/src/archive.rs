@@ -1,15 +1,15 @@
-//! Exports the state of a running master as rows, and imports rows into an empty directory. Backups
-//! are made of these.
+//! Exports a running master's tables as rows, and imports rows into an empty directory. Backup and
+//! restore are built on this.
 //!
 //! ```text
-//!   Tables ─ checkpoint ─▶ Export ─ row by row, each one checked ─▶ (archive) ─ row by row ─▶ Import ─▶ a directory for Tables::open
-//!                             └─▶ scratch: a copy to try out what entries would do
+//!   Tables ─ checkpoint ─▶ Export ─ rows ─▶ (archive) ─ rows ─▶ Import ─▶ Tables::open
+//!      └─ checkpoint ─▶ a scratch copy, on which to try out log entries
 //! ```
 //!
-//! **Invariants.** An export is the state at one entry, whatever is applied meanwhile; its
-//! directory goes with it. Every row is decoded on its way out and on its way in, so that nothing
-//! leaves or enters that this build cannot read. An import counts as a state only once all of it is
-//! on the disk.
+//! An export contains the tables as of one log entry, whatever is applied in the meantime. Dropping
+//! the export removes its directory. Every row is decoded on export and on import, so neither
+//! passes on a row that this build cannot read. An import only becomes valid once all of it is on
+//! disk.
 
 use crate::error::StoreError;
 use crate::health::StoreHealth;
@@ -27,108 +27,128 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Rows of an import that are written together, in bytes.
+/// The number of bytes of imported rows that are collected before they are written as one batch.
 const BATCH_BYTES: usize = 1024 * 1024;
 
-/// A state at one entry, to be read row by row. Dropping it removes its directory.
+/// A callback that receives the table name, key and value of each exported row. It can stop the
+/// export by returning `Break`.
+pub type ExportVisitor<'a> = dyn FnMut(&'static str, &[u8], &[u8]) -> ControlFlow<()> + 'a;
+
+/// A checkpoint of the tables as of one log entry, which a backup reads row by row. Dropping it
+/// removes its directory.
 pub struct Export {
     engine: Arc<dyn Engine>,
     dir: PathBuf,
-    /// `None` only while it is dropped.
+    /// The checkpoint's database. It is `None` only during drop, so that it is closed before its
+    /// directory is removed.
     kv: Option<Arc<dyn Kv>>,
     index: Index,
     health: StoreHealth,
 }
 
 impl Export {
-    /// Takes the state as it is now, into `dir`, which is this export's own: what is there is
-    /// removed.
-    pub fn begin(engine: Arc<dyn Engine>, state: &Tables, dir: &Path) -> Result<Self, StoreError> {
-        let health = state.health().clone();
-        let (index, kv) = health.noted(Self::open(engine.as_ref(), state, dir))?;
+    /// Takes a checkpoint of `tables` in `dir`. Anything already in `dir` is removed.
+    ///
+    /// Fails if the checkpoint cannot be written or read back. Corruption is also recorded in the
+    /// store's health.
+    pub fn begin(engine: Arc<dyn Engine>, tables: &Tables, dir: &Path) -> Result<Self, StoreError> {
+        let health = tables.health().clone();
+        let (index, kv) = health.noted(Self::open(engine.as_ref(), tables, dir))?;
         Ok(Self { engine, dir: dir.into(), kv: Some(kv), index, health })
     }
 
+    /// Creates a checkpoint of `tables` in `dir`, opens it read-only and loads its index.
     fn open(
         engine: &dyn Engine,
-        state: &Tables,
+        tables: &Tables,
         dir: &Path,
     ) -> Result<(Index, Arc<dyn Kv>), StoreError> {
         remove(engine, dir)?;
         if let Some(parent) = dir.parent() {
             engine.make_dir(parent)?;
         }
-        state.checkpoint(dir)?;
+        tables.checkpoint(dir)?;
         let kv = engine.open_read_only(dir, Kind::State)?;
         Ok((Index::load(&kv)?, kv))
     }
 
-    /// The last entry in it.
+    /// Returns the index of the last log entry that the export includes.
     pub fn revision(&self) -> LogIndex {
         LogIndex(self.index.applied)
     }
 
-    /// The truth's time at that entry.
+    /// Returns the cluster's logical time as of the last exported log entry.
     pub fn time(&self) -> LogicalTime {
         self.index.time
     }
 
-    /// The master list at that entry.
+    /// Returns the signed master list in the export, or `None` if the cluster was not bootstrapped.
     pub fn master_list(&self) -> Option<&Signed<MasterList>> {
         self.index.master_list.as_ref()
     }
 
-    /// The usable revisions of a tree at that entry.
+    /// Returns the git commits of `tree` (files or pillar) that jobs could still use at the time of
+    /// the export.
     pub fn usable(&self, tree: TreeKind) -> BTreeSet<ObjectId> {
         self.index.usable(tree).collect()
     }
 
-    /// Calls `visit` with every row, table by table, in the order of their keys. Gives what people
-    /// count, or `None` if the visit was ended early.
+    /// Calls `visit` with the table name, key and value of every row, table by table and in key
+    /// order.
+    ///
+    /// Returns summary counts for operators, such as the number of accepted keys and of jobs.
+    /// Returns `None` if `visit` stopped early.
+    ///
+    /// Fails if a row cannot be read or decoded. Corruption is also recorded in the store's health.
     pub fn rows(
         &self,
-        visit: &mut dyn FnMut(&'static str, &[u8], &[u8]) -> ControlFlow<()>,
+        visit: &mut ExportVisitor<'_>,
     ) -> Result<Option<BTreeMap<String, u64>>, StoreError> {
         let Some(kv) = &self.kv else { return Ok(None) };
-        let mut rows: BTreeMap<Table, u64> = BTreeMap::new();
+        let mut row_counts: BTreeMap<Table, u64> = BTreeMap::new();
         for table in Table::OF_STATE {
-            let mut wrong = None;
-            let mut ended = false;
+            let mut invalid_row = None;
+            let mut stopped_early = false;
             let visited = kv.visit(table, &Span::all(), Direction::Forward, &mut |key, value| {
                 if let Err(error) = table::check(table, key, value) {
-                    wrong = Some(error);
+                    invalid_row = Some(error);
                     return ControlFlow::Break(());
                 }
 
-                *rows.entry(table).or_default() += 1;
+                *row_counts.entry(table).or_default() += 1;
                 let flow = visit(table.name(), key, value);
-                ended = flow.is_break();
+                stopped_early = flow.is_break();
                 flow
             });
 
-            self.health.noted(visited.and_then(|()| wrong.map_or(Ok(()), Err)))?;
-            if ended {
+            self.health.noted(visited)?;
+            if let Some(error) = invalid_row {
+                return self.health.noted(Err(error));
+            }
+            if stopped_early {
                 return Ok(None);
             }
         }
 
-        Ok(Some(self.counts(&rows)))
+        Ok(Some(self.counts(&row_counts)))
     }
 
+    /// Builds a backup's summary counts from the number of rows in each table and from the minion
+    /// keys.
     fn counts(&self, rows: &BTreeMap<Table, u64>) -> BTreeMap<String, u64> {
-        let of = |table: Table| rows.get(&table).copied().unwrap_or(0);
-        let keys = |state: KeyState| {
-            self.index.keys.values().filter(|record| record.state == state).count() as u64
+        let rows_in = |table: Table| rows.get(&table).copied().unwrap_or(0);
+        let keys = |key_state: KeyState| {
+            self.index.keys.values().filter(|record| record.state == key_state).count() as u64
         };
         let counts = [
             ("keys_accepted", keys(KeyState::Accepted)),
             ("keys_pending", keys(KeyState::Pending)),
             ("keys_rejected", keys(KeyState::Rejected)),
-            ("jobs", of(Table::Jobs)),
-            ("jobs_open", of(Table::OpenJobs)),
-            ("returns", of(Table::Returns)),
-            ("mine_values", of(Table::Mine)),
-            ("orphans", of(Table::Orphans)),
+            ("jobs", rows_in(Table::Jobs)),
+            ("jobs_open", rows_in(Table::OpenJobs)),
+            ("returns", rows_in(Table::Returns)),
+            ("mine_values", rows_in(Table::Mine)),
+            ("orphans", rows_in(Table::Orphans)),
         ];
         counts.into_iter().map(|(name, count)| (name.to_owned(), count)).collect()
     }
@@ -138,32 +158,37 @@ impl Drop for Export {
     fn drop(&mut self) {
         self.kv = None;
         if let Err(error) = remove(self.engine.as_ref(), &self.dir) {
-            tracing::warn!(%error, "cannot remove a backup's checkpoint; the next backup removes it");
+            tracing::warn!(
+                %error,
+                "cannot remove a backup's checkpoint; the next backup removes it"
+            );
         }
     }
 }
 
-/// Removes a checkpoint, and one that was under way.
+/// Removes the checkpoint in `dir`, and the temporary directory of an unfinished one.
 fn remove(engine: &dyn Engine, dir: &Path) -> Result<(), StoreError> {
     engine.remove(dir)?;
     engine.remove(&dir.with_extension("tmp"))
 }
 
-/// A copy of `state` in `dir`, which is the copy's own, to try out what entries would do. The
-/// caller removes the directory.
+/// Creates a writable copy of `tables` in `dir`, on which log entries can be tried out. Anything
+/// already in `dir` is removed. The caller removes `dir` afterwards.
+///
+/// Fails if the copy cannot be written or opened.
 pub fn scratch(
     engine: Arc<dyn Engine>,
-    state: &Tables,
+    tables: &Tables,
     dir: &Path,
 ) -> Result<Arc<Tables>, StoreError> {
     engine.remove(dir)?;
     engine.make_dir(dir)?;
-    state.checkpoint(&dir.join(dir_name(FIRST)))?;
+    tables.checkpoint(&dir.join(dir_name(FIRST)))?;
     engine.replace_file(&dir.join(CURRENT), current_text(FIRST).as_bytes())?;
     Tables::open(engine, dir, StoreHealth::new())
 }
 
-/// A state on its way in.
+/// A restore in progress, which writes the rows of a backup into a new set of tables.
 pub struct Import {
     engine: Arc<dyn Engine>,
     dir: PathBuf,
@@ -173,7 +198,9 @@ pub struct Import {
 }
 
 impl Import {
-    /// Begins in `dir`, the directory of a state, in which there must be nothing.
+    /// Starts an import into `dir`, the directory that will hold the tables.
+    ///
+    /// Fails if `dir` is not empty, or if it or its database cannot be created.
     pub fn begin(engine: Arc<dyn Engine>, dir: &Path) -> Result<Self, StoreError> {
         engine.make_dir(dir)?;
         if let Some(name) = engine.list(dir)?.first() {
@@ -184,12 +211,13 @@ impl Import {
         Ok(Self { engine, dir: dir.into(), kv, batch: Batch::default(), bytes: 0 })
     }
 
-    /// Adds a row. Refused: one of a table that this build does not know, and one that it cannot
-    /// read.
+    /// Adds one row to the table named `table`.
+    ///
+    /// Fails if this build does not know the table or cannot decode the row, or if a write fails.
     pub fn row(&mut self, table: &str, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        let known = known(table)?;
-        table::check(known, key, value)?;
-        self.batch.put(known, key, value);
+        let table = known(table)?;
+        table::check(table, key, value)?;
+        self.batch.put(table, key, value);
         self.bytes += key.len() + value.len();
         if self.bytes >= BATCH_BYTES { self.write() } else { Ok(()) }
     }
@@ -199,7 +227,9 @@ impl Import {
         self.kv.write(std::mem::take(&mut self.batch))
     }
 
-    /// Makes everything durable and a state, and opens that.
+    /// Flushes all rows to disk, marks the imported tables as current, and opens them.
+    ///
+    /// Fails if a write fails or the imported tables cannot be loaded.
     pub fn finish(mut self) -> Result<Arc<Tables>, StoreError> {
         self.write()?;
         let Self { engine, dir, kv, .. } = self;
@@ -210,11 +240,14 @@ impl Import {
     }
 }
 
-/// Whether this build can read a row, without keeping it.
+/// Checks that this build can read a row of the table named `table`, without storing the row.
+///
+/// Fails if the table is unknown or the row does not decode.
 pub fn check_row(table: &str, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
     table::check(known(table)?, key, value)
 }
 
+/// Returns the table with the given name. Fails if this build does not know it.
 fn known(table: &str) -> Result<Table, StoreError> {
     let unknown = || {
         StoreError::corrupt(
@@ -222,5 +255,5 @@ fn known(table: &str) -> Result<Table, StoreError> {
             "this build does not know it: use a newer one",
         )
     };
-    Table::OF_STATE.into_iter().find(|known| known.name() == table).ok_or_else(unknown)
+    Table::OF_STATE.into_iter().find(|candidate| candidate.name() == table).ok_or_else(unknown)
 }

@@ -1,10 +1,12 @@
-//! Verifies a data directory that no master has open, and changes nothing in it.
+//! Verifies a master's data directory offline, without changing it.
 //!
-//! Everything is read and decoded that a running master would ever read: the durable mark, every
-//! entry of the log, every row of every table past all caches, every file of every snapshot against
-//! its digest; then whether they fit each other.
+//! The check reads and decodes everything that a running master could read. That is the durable
+//! mark (which records how far the log was synced), every log entry, every table row (bypassing
+//! caches), and every snapshot file, which it compares with its digest. It then checks that these
+//! parts are consistent with each other.
 //!
-//! **It refuses** a directory that a master has open: what it found would not hold a moment later.
+//! The check refuses a directory that a master has open, because its findings would be out of date
+//! immediately.
 
 use crate::dir::{Ends, LOG, SNAPSHOTS, STATE};
 use crate::error::StoreError;
@@ -15,43 +17,43 @@ use crate::mark::{self, MarkRow};
 use crate::{snapshot, tables};
 use std::path::Path;
 
-/// What a check has found, in the order in which it looked.
+/// The findings of an offline check of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckReport {
-    /// One for each thing that was looked at.
+    /// One item for each part of the directory, in the order in which they were checked.
     pub items: Vec<CheckItem>,
 }
 
-/// One thing that was looked at.
+/// The finding for one part of a data directory, such as the log or a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckItem {
-    /// What it is, e.g. `the log`.
+    /// The name of the part, such as `the log`.
     pub name: String,
-    /// How it is.
+    /// The condition of the part.
     pub verdict: Verdict,
-    /// How much of it there is, or what is wrong with it.
+    /// A description of the part's contents, or of its defect.
     pub detail: String,
 }
 
-/// How a thing is.
+/// The condition in which an offline check found one part of a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It was read whole, and is what was written.
+    /// The part was read completely and is undamaged.
     Sound,
-    /// It is not there, and need not be.
+    /// The part does not exist, and does not need to.
     Absent,
-    /// Left over from something that was interrupted. A start goes on with it or removes it.
+    /// The part is left over from an interrupted operation. The next start resumes or removes it.
     Unfinished,
-    /// It cannot be trusted: this master has to join again.
+    /// The part is damaged. This master has to rejoin the cluster.
     Corrupt,
-    /// It came from a newer build: this one cannot say how it is.
+    /// A newer build wrote the part, so this build cannot verify it.
     Newer,
-    /// It could not be read for a reason that is not its content.
+    /// The part could not be read for a reason other than its content, such as an I/O error.
     Unreadable,
 }
 
 impl Verdict {
-    /// One word.
+    /// Returns the verdict as one lowercase word, for display.
     pub fn word(self) -> &'static str {
         match self {
             Self::Sound => "sound",
@@ -65,78 +67,103 @@ impl Verdict {
 }
 
 impl CheckReport {
-    /// Whether a newer build has written something of it.
+    /// Returns whether any part of the directory was written by a newer build.
     pub fn is_newer(&self) -> bool {
         self.items.iter().any(|item| item.verdict == Verdict::Newer)
     }
 
-    /// Whether a master may start on this directory.
+    /// Returns whether a master may start on this directory, which requires that no part is
+    /// corrupt, unreadable or from a newer build.
     pub fn is_sound(&self) -> bool {
         self.items.iter().all(|item| {
             !matches!(item.verdict, Verdict::Corrupt | Verdict::Newer | Verdict::Unreadable)
         })
     }
 
-    /// The first thing that is corrupt, as one line.
+    /// Returns a one-line description of the first corrupt part, or `None` if no part is corrupt.
     pub fn cause(&self) -> Option<String> {
         let corrupt = self.items.iter().find(|item| item.verdict == Verdict::Corrupt)?;
         Some(format!("{}: {}", corrupt.name, corrupt.detail))
     }
 
-    fn add(&mut self, what: impl Into<String>, verdict: Verdict, detail: impl Into<String>) {
-        self.items.push(CheckItem { name: what.into(), verdict, detail: detail.into() });
+    fn add(&mut self, name: impl Into<String>, verdict: Verdict, detail: impl Into<String>) {
+        self.items.push(CheckItem { name: name.into(), verdict, detail: detail.into() });
     }
 
-    /// Adds what `read` gives, or its error; the value if there was none.
-    fn take<T>(&mut self, what: &str, read: Result<(T, Verdict, String), StoreError>) -> Option<T> {
-        match read {
+    /// Adds an item called `name` to the report. On success, `result` holds a value, which is
+    /// returned, with the item's verdict and detail. An error is added as a finding, and `None` is
+    /// returned.
+    fn take<T>(
+        &mut self,
+        name: &str,
+        result: Result<(T, Verdict, String), StoreError>,
+    ) -> Option<T> {
+        match result {
             Ok((value, verdict, detail)) => {
-                self.add(what, verdict, detail);
+                self.add(name, verdict, detail);
                 Some(value)
             }
             Err(error) => {
                 let verdict = match error {
                     StoreError::Corrupt { .. } => Verdict::Corrupt,
                     StoreError::Newer(_) => Verdict::Newer,
-                    _ => Verdict::Unreadable,
+                    StoreError::Directory { .. }
+                    | StoreError::Locked { .. }
+                    | StoreError::Full { .. }
+                    | StoreError::ReadOnly { .. }
+                    | StoreError::Descriptors { .. }
+                    | StoreError::Engine { .. }
+                    | StoreError::Order { .. }
+                    | StoreError::Snapshot { .. }
+                    | StoreError::Broken => Verdict::Unreadable,
                 };
-                self.add(what, verdict, error.finding());
+                self.add(name, verdict, error.finding());
                 None
             }
         }
     }
 }
 
-/// Verifies the data directory of a master that is not running. An error means that it could not be
-/// looked at: it is in use, or it is no directory.
+/// Verifies the data directory of a master that is not running, and returns the findings. Damaged
+/// data is a finding, not an error.
+///
+/// Fails if the directory cannot be examined at all, because a master has it open or it cannot be
+/// listed.
 pub fn check<E: LogEntry>(engine: &dyn Engine, data_dir: &Path) -> Result<CheckReport, StoreError> {
-    let _held = engine.hold(&data_dir.join(LOG))?;
-    let mut report = CheckReport { items: Vec::new() };
-    let marked = check_mark(engine, data_dir, &mut report);
+    let _lock = engine.hold(&data_dir.join(LOG))?;
 
-    let log = check_log::<E>(engine, data_dir, marked.as_ref(), &mut report);
+    let mut report = CheckReport { items: Vec::new() };
+    let mark_row = check_mark(engine, data_dir, &mut report);
+
+    let log = check_log::<E>(engine, data_dir, mark_row.as_ref(), &mut report);
     let applied = check_state(engine, data_dir, &mut report)?;
     let snapshot = check_snapshots(engine, data_dir, &mut report)?;
-    if let (Some(standing), Some(applied)) = (log, applied) {
-        let ends = Ends {
-            log_is_empty: standing.last.is_none()
-                && standing.purged.is_none()
-                && standing.vote.is_none(),
-            purged: standing.purged.unwrap_or(0),
+
+    // If both the log and the tables are readable, check that no entries are missing between them.
+    if let (Some(log_position), Some(applied)) = (log, applied) {
+        let positions = Ends {
+            log_is_empty: log_position.last.is_none()
+                && log_position.purged.is_none()
+                && log_position.vote.is_none(),
+            purged: log_position.purged.unwrap_or(0),
             applied,
             snapshot,
         };
 
-        let fit = ends
+        let consistency = positions
             .check()
             .map(|()| ((), Verdict::Sound, "no entry is missing between them".to_owned()));
-        report.take("log, state and snapshots together", fit);
+        report.take("log, state and snapshots together", consistency);
     }
 
     Ok(report)
 }
 
-/// `Some(None)`: there is no mark.
+/// Checks the durable mark, the file that records how far the log was synced, and adds the finding
+/// to `report`.
+///
+/// Returns the mark's record, `Some(None)` if there is no mark, or `None` if the mark is
+/// unreadable.
 fn check_mark(
     engine: &dyn Engine,
     data_dir: &Path,
@@ -148,64 +175,74 @@ fn check_mark(
             return Ok((None, Verdict::Absent, "no log was ever made here".to_owned()));
         }
 
-        let found = mark::read(&path, &engine.read_file(&path, 0, mark::BYTES + 1)?)?;
-        let of = format!("it says that the log had come to synced group {}", found.row.generation);
-        let detail = match &found.torn {
-            None => of,
+        let contents = mark::read(&path, &engine.read_file(&path, 0, mark::BYTES + 1)?)?;
+        let summary =
+            format!("it says that the log had come to synced group {}", contents.row.generation);
+        let detail = match &contents.torn {
+            None => summary,
             Some((slot, cause)) => {
-                format!("{of}; its slot {slot} is unreadable ({cause}), the other one counts")
+                format!("{summary}; its slot {slot} is unreadable ({cause}), the other one counts")
             }
         };
-        Ok((Some(found.row), Verdict::Sound, detail))
+        Ok((Some(contents.row), Verdict::Sound, detail))
     };
     report.take("the durable mark", read())
 }
 
+/// Reads the whole log, compares it with the durable mark, and adds the finding to `report`.
+///
+/// `mark_row` is `None` if the mark is unreadable, and `Some(None)` if there is no mark. Returns
+/// the log's position, or `None` if the log failed the check.
 fn check_log<E: LogEntry>(
     engine: &dyn Engine,
     data_dir: &Path,
-    marked: Option<&Option<MarkRow>>,
+    mark_row: Option<&Option<MarkRow>>,
     report: &mut CheckReport,
 ) -> Option<MarkRow> {
     let dir = data_dir.join(LOG);
     let read = || -> Result<_, StoreError> {
-        let (first, standing) = if !engine.has_instance(&dir)? {
+        let (first_index, position) = if !engine.has_instance(&dir)? {
             (None, MarkRow::default())
         } else {
             let kv = engine.open_read_only(&dir, Kind::Log)?;
-            let (tail, standing) = Tail::<E>::load(kv.as_ref())?;
-            (tail.begin(), standing)
+            let (tail, position) = Tail::<E>::load(kv.as_ref())?;
+            (tail.begin(), position)
         };
 
-        match marked {
-            Some(Some(row)) => row.check(&standing)?,
-            Some(None) if !standing.is_empty() => {
+        // The log must have come at least as far as the mark records.
+        match mark_row {
+            Some(Some(row)) => row.check(&position)?,
+            Some(None) if !position.is_empty() => {
                 return Err(mark::missing(&data_dir.join(mark::FILE)));
             }
-            // A mark that is corrupt has been said to be.
+            // An empty log needs no mark, and an unreadable mark has already been reported.
             Some(None) | None => {}
         }
 
-        let detail = match (first, standing.last) {
-            (Some(first), Some((last, _))) => {
-                format!("entries {first} to {last}, synced group {}", standing.generation)
+        let detail = match (first_index, position.last) {
+            (Some(first_index), Some((last, _))) => {
+                format!("entries {first_index} to {last}, synced group {}", position.generation)
             }
-            _ => format!("no entries, synced group {}", standing.generation),
+            _ => format!("no entries, synced group {}", position.generation),
         };
 
-        let verdict = if standing.is_empty() { Verdict::Absent } else { Verdict::Sound };
-        Ok((standing, verdict, detail))
+        let verdict = if position.is_empty() { Verdict::Absent } else { Verdict::Sound };
+        Ok((position, verdict, detail))
     };
 
     report.take("the log", read())
 }
 
-/// The last entry that the state has applied; `None` if it cannot be read.
+/// Verifies every row of the tables, and adds the findings to `report`. Returns the index of the
+/// last applied log entry, or `None` if the tables cannot be read.
+///
+/// Fails if the tables' directory cannot be listed.
 fn check_state(
     engine: &dyn Engine,
     data_dir: &Path,
     report: &mut CheckReport,
 ) -> Result<Option<u64>, StoreError> {
+    // The tables live in numbered subdirectories, and a pointer file names the current one.
     let dir = data_dir.join(STATE);
     let number = match tables::current(engine, &dir) {
         Ok(number) => number,
@@ -214,36 +251,42 @@ fn check_state(
 
     let dirs: Vec<String> =
         engine.list(&dir)?.into_iter().filter(|name| name.starts_with(tables::DIR)).collect();
-    let live = number.map(tables::dir_name);
+    let current_dir = number.map(tables::dir_name);
     let read = || -> Result<_, StoreError> {
-        let Some(live) = &live else {
+        let Some(current_dir) = &current_dir else {
             return match dirs.first() {
                 Some(subdir) => Err(tables::headless(&dir, subdir)),
                 None => Ok((0, Verdict::Absent, "no state was ever made here".to_owned())),
             };
         };
 
-        if !dirs.contains(live) {
+        // Only the very first subdirectory may be named before it has been created.
+        if !dirs.contains(current_dir) {
             return match number {
-                Some(tables::FIRST) => Ok((0, Verdict::Absent, format!("{live} is not made yet"))),
-                _ => Err(tables::missing(&dir, live)),
+                Some(tables::FIRST) => {
+                    Ok((0, Verdict::Absent, format!("{current_dir} is not made yet")))
+                }
+                _ => Err(tables::missing(&dir, current_dir)),
             };
         }
 
-        let kv = engine.open_read_only(&dir.join(live), Kind::State)?;
+        let kv = engine.open_read_only(&dir.join(current_dir), Kind::State)?;
 
-        // The index first: rows of a newer level are not judged.
+        // Load the index first. It rejects a newer feature level, whose rows must not be reported
+        // as corrupt.
         let index = Index::load(&kv)?;
         let rows = tables::verify(kv.as_ref())?;
         Ok((
             index.applied,
             Verdict::Sound,
-            format!("{rows} rows in {live}, applied up to entry {}", index.applied),
+            format!("{rows} rows in {current_dir}, applied up to entry {}", index.applied),
         ))
     };
 
     let applied = report.take("the state", read());
-    for subdir in dirs.iter().filter(|dir| live.as_ref() != Some(*dir)) {
+
+    // Any other subdirectory is left over from an interrupted snapshot install.
+    for subdir in dirs.iter().filter(|dir| current_dir.as_ref() != Some(*dir)) {
         report.add(
             format!("the state's directory {subdir}"),
             Verdict::Unfinished,
@@ -254,7 +297,10 @@ fn check_state(
     Ok(applied)
 }
 
-/// The last entry in the newest sound snapshot; 0 without one.
+/// Verifies every snapshot, and adds the findings to `report`. Returns the index of the last log
+/// entry in the newest intact snapshot, or 0 if there is none.
+///
+/// Fails if the snapshots' directory cannot be listed.
 fn check_snapshots(
     engine: &dyn Engine,
     data_dir: &Path,
@@ -262,10 +308,13 @@ fn check_snapshots(
 ) -> Result<u64, StoreError> {
     let dir = data_dir.join(SNAPSHOTS);
     let mut newest = 0;
-    let mut whole = Vec::new();
+    let mut snapshot_ids = Vec::new();
     let names = engine.list(&dir)?;
-    for (id, read) in names.iter().filter_map(|name| Some((snapshot::id_of(name)?, name))) {
-        let verified = snapshot::verify(engine, &dir, id, read).map(|manifest| {
+
+    // Verify each snapshot that has a manifest.
+    for name in &names {
+        let Some(id) = snapshot::id_of(name) else { continue };
+        let verified = snapshot::verify(engine, &dir, id, name).map(|manifest| {
             let files = manifest.files.len();
             let bytes = manifest.bytes();
             let detail = format!(
@@ -278,13 +327,15 @@ fn check_snapshots(
         if let Some(applied) = report.take(&format!("the snapshot {id}"), verified) {
             newest = newest.max(applied);
         }
-        whole.push(id);
+        snapshot_ids.push(id);
     }
 
+    // Report everything else as left over from an unfinished snapshot.
     for name in &names {
-        if !whole.iter().any(|id| {
+        let belongs_to_snapshot = snapshot_ids.iter().any(|id| {
             name.strip_prefix(*id).is_some_and(|rest| rest.is_empty() || rest == ".manifest")
-        }) {
+        });
+        if !belongs_to_snapshot {
             report.add(
                 format!("the snapshots' {name}"),
                 Verdict::Unfinished,

@@ -1,9 +1,9 @@
-//! Every change of the truth, on one page. A new command is one variant here and one file in
-//! [`crate::machine`].
+//! The commands that change the replicated state, with their replies, errors and effects. A new
+//! command needs one variant here and one file in [`crate::machine`].
 //!
-//! A [`Proposal`] is what goes into the replicated log. Its encoding is `{version, kind, body}`
-//! with named fields; variants are known by name, so they are never renamed, and fields are only
-//! added, with a default.
+//! A [`Proposal`] is the payload of a log entry. It is encoded as `{version, kind, body}` with
+//! named fields. Variants are identified by name, so their serialized names must never change.
+//! Fields may only be added, and need a default.
 
 use roaring::RoaringBitmap;
 use saltern_wire::access::{Actor, Grant, TokenId};
@@ -23,20 +23,22 @@ use saltern_wire::{
 };
 use serde::{Deserialize, Serialize};
 
-/// One entry of the replicated log.
+/// A command with its metadata, as stored in one entry of the replicated log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// Names the write: applying a second proposal of the same name answers what the first one did.
-    /// `None` for commands that are harmless to repeat by themselves (returns, acceptance, ticks).
+    /// The id that makes the write idempotent. A second proposal with the same id gets the reply of
+    /// the first. It is `None` for commands that are safe to repeat anyway, such as returns,
+    /// acceptances and ticks.
     #[serde(default)]
     pub request: Option<RequestId>,
-    /// The master that took it.
+    /// The master that received and proposed the command.
     pub by: MasterId,
-    /// The leader's stamp. Apply takes the larger of this and the last time + 1 µs.
+    /// The time that the leader stamped on the entry. The state machine uses the later of this and
+    /// the previous entry's time plus 1 µs.
     pub stamp: LogicalTime,
-    /// What to change.
+    /// The change to make.
     pub command: Command,
-    /// On whose behalf. `None`: on the master's own.
+    /// The operator on whose behalf the command runs, or `None` if it is the master's own command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub actor: Option<Actor>,
 }
@@ -45,180 +47,190 @@ impl Encoded for Proposal {
     const KIND: u8 = 60;
 }
 
-/// A change of the truth.
+/// A change to the replicated state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Nothing but time passes: expiry and retention happen.
+    /// Advances the cluster's time, which triggers expiry and the cleanup of old data.
     Tick,
-    /// Minion keys.
+    /// A change to minion keys.
     Key(KeyCommand),
-    /// What minions are.
+    /// A change to the information about a minion, such as its grains.
     Minion(MinionCommand),
-    /// Jobs and returns.
+    /// A change to jobs or their returns.
     Job(JobCommand),
-    /// Mine data.
+    /// A change to mine data.
     Mine(MineCommand),
-    /// Masters, join tokens, the master list.
+    /// A change to the masters, the join tokens or the master list.
     Master(MasterCommand),
-    /// Replicated settings.
+    /// A change to the replicated settings.
     Settings(SettingsCommand),
-    /// Raises the cluster's feature level: every voter runs a build that knows it. One that is
-    /// reached already changes nothing; a replica whose build does not know it stops.
+    /// Raises the cluster's feature level, once every voter runs a build that supports the new
+    /// level.
+    ///
+    /// A level that is already reached changes nothing. A replica whose build does not support the
+    /// level stops.
     Level {
-        /// The level from here on.
+        /// The new feature level.
         level: u32,
     },
-    /// The state secret.
+    /// A change to the state secret, which encrypts sensitive replicated data, or to the shares of
+    /// the CA's key.
     Secret(SecretCommand),
-    /// Tokens of the operators' API.
+    /// A change to the API tokens or web sessions of operators.
     Access(AccessCommand),
-    /// An operator's action that has no command of its own.
+    /// An audit record for an operator's action that has no command of its own.
     Audit(AuditCommand),
-    /// Environments of files and pillar.
+    /// A change to the environments of files or pillar.
     Files(FilesCommand),
-    /// Labels and secrets.
+    /// A change to minion labels or pillar secrets.
     Pillar(crate::pillar::PillarCommand),
 }
 
-/// Minion keys.
+/// A command that changes minion keys.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum KeyCommand {
-    /// A minion showed a key that the truth does not hold. Becomes pending, or denied if the id
-    /// belongs to another key, or accepted if the setting `auto_accept` says so. Repeating it
-    /// changes nothing.
+    /// Submits a key that a minion presented and that the cluster does not have yet.
+    ///
+    /// The key becomes pending, or accepted if the setting `auto_accept` allows it. It is denied if
+    /// the minion id belongs to another key. Repeating the command changes nothing.
     Submit {
-        /// Whose it says it is.
+        /// The id that the minion claims.
         minion: MinionId,
-        /// The key.
+        /// The minion's public key.
         public_key: PublicKey,
-        /// The address that it came from, or the /64 network of an IPv6 one: pending keys are
-        /// limited for each. Absent if the master does not know.
+        /// The minion's IPv4 address or IPv6 /64 network, if the master knows it. The number of
+        /// pending keys is limited per source.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         source: Option<String>,
     },
-    /// Two agents worked under an accepted key at one time. Repeating it changes nothing; the next
-    /// decision on the key ends it.
+    /// Flags an accepted key as cloned, because two agents used it at the same time. Repeating the
+    /// command changes nothing. The next decision on the key clears the flag.
     Cloned {
-        /// Whose key.
+        /// The minion that owns the key.
         minion: MinionId,
-        /// The key.
+        /// The key that both agents used.
         public_key: PublicKey,
     },
-    /// Enrolment tokens and `autosign_grains`.
+    /// A change to enrolment tokens or `autosign_grains`.
     Enrolment(saltern_wire::enrolment::EnrolmentCommand),
-    /// Accepts exactly these keys. A key that is no longer there, or is another one by now, is
-    /// skipped.
+    /// Accepts exactly the listed keys. A key that has since been deleted or replaced is skipped.
     Accept {
-        /// Which keys.
+        /// The minion id and fingerprint of each key to accept.
         keys: Vec<(MinionId, Fingerprint)>,
-        /// Which operator.
+        /// The name of the operator who accepts the keys.
         by: String,
     },
-    /// Remembers and refuses exactly these keys; ends their sessions.
+    /// Rejects exactly the listed keys and ends their sessions. The keys stay stored, so that they
+    /// are refused in future.
     Reject {
-        /// Which keys.
+        /// The minion id and fingerprint of each key to reject.
         keys: Vec<(MinionId, Fingerprint)>,
-        /// Which operator.
+        /// The name of the operator who rejects the keys.
         by: String,
     },
-    /// Forgets exactly these keys; ends their sessions. The minion may enrol again.
+    /// Deletes exactly the listed keys and ends their sessions. The minions may enrol again.
     Delete {
-        /// Which keys.
+        /// The minion id and fingerprint of each key to delete.
         keys: Vec<(MinionId, Fingerprint)>,
-        /// Which operator.
+        /// The name of the operator who deletes the keys.
         by: String,
     },
 }
 
-/// What minions are.
+/// A command that changes the stored information about a minion.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MinionCommand {
-    /// A minion's grains, whole. Also says which incarnation reported them.
+    /// Replaces all of a minion's grains, and records which incarnation of the minion reported
+    /// them.
     Facts {
-        /// Which minion.
+        /// The minion that reported the grains.
         minion: MinionId,
-        /// Its incarnation.
+        /// The minion's incarnation, a number that is drawn when its data directory is created.
         incarnation: u64,
-        /// Its program version.
+        /// The version of the minion's program.
         version: String,
-        /// The grains.
+        /// The minion's complete grains.
         facts: Map,
     },
 }
 
-/// Jobs and returns.
+/// A command that opens or controls a job, or records its progress.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum JobCommand {
-    /// Opens a job. Targets that are not accepted at this point of the log are dropped from those
-    /// expected to answer; none left is a refusal.
+    /// Opens a job. Targeted minions whose keys are not accepted at this point of the log are not
+    /// expected to return. The command is refused if no minion remains.
     Open {
-        /// The job, signed by the master that took it. Apply reads it with `peek`: the proposing
-        /// master checked it.
+        /// The job, signed by the master that received it. The state machine does not verify the
+        /// signature, because the proposing master has checked the job.
         job: Signed<Job>,
     },
-    /// Minions that have the job on their disk.
+    /// Records that minions have accepted jobs, which means that they have stored them on disk.
     Accept {
-        /// Which minion accepted which job.
+        /// The acceptances, each as a job id and the minion's ordinal (its dense number).
         accepted: Vec<(JobId, Ordinal)>,
     },
-    /// Parts of returns, from one or many minions.
+    /// Records returns, or parts of large returns, from one or more minions.
     Record {
-        /// Which minion returned what.
+        /// Each part of a return, with the ordinal (dense number) of the minion that sent it.
         returns: Vec<(Ordinal, ReturnPart)>,
     },
-    /// Both in one entry: first the acceptances, then the returns. Replied as
-    /// [`JobCommand::Record`] is.
+    /// Records acceptances and then returns, in a single log entry. The reply is the same as for
+    /// [`JobCommand::Record`].
     Deliver {
-        /// Which minion accepted which job.
+        /// The acceptances, each as a job id and the minion's ordinal (its dense number).
         accepted: Vec<(JobId, Ordinal)>,
-        /// Which minion returned what.
+        /// Each part of a return, with the ordinal (dense number) of the minion that sent it.
         returns: Vec<(Ordinal, ReturnPart)>,
     },
-    /// Opens a job that goes to so many of its minions at a time. Otherwise as `Open`. Whose turn
-    /// it is, apply decides.
+    /// Opens a job like `Open`, but as a batch job that runs on a limited number of minions at a
+    /// time. The state machine decides which minions run it next.
     #[serde(rename = "Roll")]
     OpenBatch {
-        /// The job, signed by the master that took it. Its time to live is that of the whole round.
+        /// The job, signed by the master that received it. Its time to live covers the run on all
+        /// minions.
         job: Signed<Job>,
-        /// How it goes round.
+        /// The batch size and the other rules for how the job advances through its minions.
         #[serde(rename = "rolling")]
         policy: BatchPolicy,
     },
-    /// Pauses a batch job, so that no new turn begins, or resumes it. Repeating it changes nothing.
+    /// Pauses a batch job, so that no further minion starts it, or resumes the job. Repeating the
+    /// command changes nothing.
     Pause {
-        /// Which job.
+        /// The id of the batch job.
         jid: JobId,
-        /// Whether it rests from here on.
+        /// Whether to pause the job (`true`) or resume it (`false`).
         paused: bool,
-        /// Which operator.
+        /// The name of the operator who pauses or resumes the job.
         by: String,
     },
-    /// Ends an open job for the minions that have not accepted it. The others go on: only a minion
-    /// can stop what it runs. Repeating it changes nothing.
+    /// Ends an open job for the minions that have not accepted it yet. The others continue, because
+    /// only a minion can stop a job that it is running. Repeating the command changes nothing.
     End {
-        /// Which job.
+        /// The id of the job to end.
         jid: JobId,
-        /// Which operator.
+        /// The name of the operator who ends the job.
         by: String,
     },
 }
 
-/// Mine data.
+/// A command that changes mine data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MineCommand {
-    /// Reports of one minion. Each is taken only if its stamp is above the held one of that
-    /// function.
+    /// Stores mine values from one minion. Each is stored only if its stamp is newer than the
+    /// stored stamp for that function.
     Report {
-        /// Which minion.
+        /// The ordinal (dense number) of the reporting minion.
         minion: Ordinal,
-        /// The reports.
+        /// The reported mine values.
         reports: Vec<MineReport>,
     },
-    /// Minions reported again what the truth holds: only the stamp rises, so that an older value
-    /// that is still on its way never takes the newer one's place. Taken only where the truth still
-    /// holds what the proposing master saw.
+    /// Advances the stamps of mine values that minions reported again without a change. This keeps
+    /// an older value that is still in transit from replacing the newer one.
+    ///
+    /// A stamp only advances if the stored value is still the one that the proposing master
+    /// compared with.
     Affirm {
-        /// Of one or many minions.
+        /// The unchanged values, from one or more minions.
         affirmed: Vec<MineAffirmation>,
     },
 }
@@ -226,274 +238,298 @@ pub enum MineCommand {
 /// A mine value that a minion reported again unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MineAffirmation {
-    /// Which minion.
+    /// The ordinal (dense number) of the reporting minion.
     pub minion: Ordinal,
-    /// The function.
+    /// The name of the mine function.
     pub function: String,
-    /// The stamp of the value that the proposing master compared with.
+    /// The stamp of the stored value that the proposing master compared the report with.
     pub held: MineStamp,
-    /// The stamp of the report.
+    /// The stamp of the new report.
     pub stamp: MineStamp,
 }
 
-/// Masters, join tokens, the master list.
+/// A command that changes the masters, the join tokens or the master list.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MasterCommand {
-    /// The very first command: makes the cluster. Refused if there is one.
+    /// Creates the cluster. It is the first command in the log, and is refused if a cluster already
+    /// exists.
     #[serde(rename = "Found")]
     Bootstrap {
-        /// Its name.
+        /// The id of the new cluster.
         cluster: ClusterId,
-        /// The CA's public key. The first master holds all of the secret one.
+        /// The CA's public key. At this point, the first master holds the entire private key.
         ca: PublicKey,
-        /// What the state secret in force opens, and no other one.
+        /// A ciphertext that only the current state secret can decrypt. Masters use it to verify
+        /// their copy of that secret.
         #[serde(with = "serde_bytes")]
         secret_check: Vec<u8>,
-        /// The CA's X.509 certificate, PEM.
+        /// The CA's X.509 certificate, in PEM format.
         ca_certificate_pem: String,
-        /// The master list with the first master, whose id is 1.
+        /// The initial master list. It contains only the first master, whose id is 1.
         #[serde(rename = "directory")]
         master_list: Signed<MasterList>,
-        /// What YAML seeded.
+        /// The initial replicated settings, taken from the first master's YAML configuration.
         settings: Box<Settings>,
-        /// The first master's feature level, which is the cluster's from here on.
+        /// The first master's feature level, which becomes the cluster's level.
         level: u32,
     },
-    /// Makes a join token. The truth holds BLAKE3 of its secret only.
+    /// Creates a token with which new masters can join. The replicated state stores only the hash
+    /// of the token's secret.
     Token {
-        /// BLAKE3 of the secret's text.
+        /// The BLAKE3 hash of the text of the token's secret.
         #[serde(with = "serde_bytes")]
         secret_hash: [u8; 32],
-        /// How long it is good for, in milliseconds.
+        /// The token's lifetime, in milliseconds.
         ttl_ms: u64,
-        /// How many masters may use it.
+        /// The number of masters that may join with the token.
         uses: u32,
     },
-    /// Uses a join token and gives out a master id. The same public key asking again gets the same
-    /// id without a use. Refused: an unknown, used up or expired token; a name that another key
-    /// holds.
+    /// Consumes one use of a join token and assigns a master id. A repeated request with the same
+    /// public key gets the same id, without consuming another use.
+    ///
+    /// Refused if the token is unknown, used up or expired, or if the name belongs to another key.
     Join {
-        /// BLAKE3 of the secret's text.
+        /// The BLAKE3 hash of the text of the join token's secret.
         #[serde(with = "serde_bytes")]
         secret_hash: [u8; 32],
-        /// The joiner's name.
+        /// The name of the joining master.
         name: String,
-        /// The joiner's key.
+        /// The public key of the joining master.
         public_key: PublicKey,
     },
-    /// Decides on a new master list. A majority of the masters signs nothing but what stands here,
-    /// and the signed one follows with [`MasterCommand::MasterList`]. Refused unless its version is
-    /// exactly one above the held one of its generation, or if another one waits to be signed: the
-    /// master that lost the race builds it anew.
+    /// Records the decision on a new master list before it is signed. A majority of the masters
+    /// only signs a list that is recorded this way. The signed list then follows as
+    /// [`MasterCommand::MasterList`].
+    ///
+    /// Refused unless the list's version is exactly one above the stored version in the same
+    /// generation. Also refused if another list is waiting to be signed. The master that lost the
+    /// race then builds its list again.
     Plan {
         /// The new master list.
         #[serde(rename = "directory")]
         master_list: MasterList,
     },
-    /// Puts a new master list in place, signed with the CA's key. Refused unless its version is
-    /// exactly one above the held one of its generation.
+    /// Installs a new master list that is signed with the CA's key. Refused unless its version is
+    /// exactly one above the stored version in the same generation.
     #[serde(rename = "Directory")]
     MasterList {
         /// The new master list.
         #[serde(rename = "directory")]
         master_list: Signed<MasterList>,
     },
-    /// Gives out a fresh id for a master of the master list that lost its data and proved who it
-    /// was. The same key asking again gets the same id. Refused: a master that is not in the master
-    /// list; a name or key that another one holds.
+    /// Assigns a new id to a listed master that lost its data and has proved its identity. A
+    /// repeated request with the same key gets the same id.
+    ///
+    /// Refused if the master is not in the master list, or if the name or key belongs to another
+    /// master.
     Rejoin {
-        /// The id that it had.
+        /// The master's previous id.
         gone: MasterId,
-        /// Its name.
+        /// The master's name.
         name: String,
-        /// Its fresh key.
+        /// The master's new public key.
         public_key: PublicKey,
     },
-    /// A master carries the truth on alone, after a restore or a recovery: raises the generation,
-    /// which fences every other master. Open jobs are cancelled, join tokens and all other masters
-    /// are forgotten; keys, minions, jobs, returns and mine values stay. Written into the log by
-    /// that master itself, beside the membership that makes it the only voter.
+    /// Makes one master the only member of the cluster, after a restore or a recovery. It raises
+    /// the cluster's generation, which fences off every other master.
+    ///
+    /// Open jobs are cancelled, and join tokens and all other masters are removed. Keys, minions,
+    /// jobs, returns and mine values are retained. The master writes this command into its log
+    /// itself, next to the membership entry that makes it the only voter.
     #[serde(rename = "Refound")]
     ForceNewCluster {
-        /// The cluster's name from now on: the same after a recovery, a fresh one after a restore.
+        /// The cluster's id from now on. It is unchanged after a recovery, and new after a restore.
         cluster: ClusterId,
-        /// The CA's X.509 certificate under that name, PEM.
+        /// The CA's X.509 certificate for that cluster id, in PEM format.
         ca_certificate_pem: String,
-        /// What the state secret of this master opens, and no other one.
+        /// A ciphertext that only this master's state secret can decrypt.
         #[serde(with = "serde_bytes")]
         secret_check: Vec<u8>,
-        /// The CA's public key, if it is another one: of a truth that was restored for practice,
-        /// which no minion follows.
+        /// The new public key of the CA, if the CA changes. It changes when a backup is restored
+        /// for practice, so that no minion follows the copy.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         ca: Option<PublicKey>,
-        /// The feature level that it brings: that of the build that wrote it.
+        /// The feature level of the build that wrote this command.
         level: u32,
-        /// The master list with that master alone, of a higher generation. Names the clusters that
-        /// it succeeds.
+        /// The new master list, which contains only this master and has a higher generation. It
+        /// also names the clusters that this one succeeds.
         #[serde(rename = "directory")]
         master_list: Signed<MasterList>,
     },
 }
 
-/// Replicated settings.
+/// A command that changes the replicated settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SettingsCommand {
     /// Changes one setting.
     Set {
-        /// Which.
+        /// The name of the setting.
         name: String,
-        /// To what.
+        /// The setting's new value.
         value: Value,
     },
 }
 
-/// The state secret and the shares of the CA's key. They never are in the log, only what they seal
-/// and their public halves.
+/// A command that rotates the state secret or redistributes the shares of the CA's private key.
+///
+/// The state secret encrypts sensitive data in the replicated state. Neither it nor the key shares
+/// ever appear in the log, which holds only ciphertexts and public values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecretCommand {
-    /// Asks for a new secret in the place of number `epoch`. Changes nothing if that one has been
-    /// followed already.
+    /// Requests a new state secret to replace the one numbered `epoch`. Changes nothing if that
+    /// secret has already been replaced.
     Want {
-        /// The number of the secret that is to go.
+        /// The number of the state secret to replace.
         epoch: u64,
     },
-    /// Commits the cluster to the next secret, in the place of one that was drawn before. Masters
-    /// keep no other secret. Refused unless that secret is wanted, and a master of the current
+    /// Commits the cluster to a newly generated next state secret, replacing any earlier candidate.
+    /// Masters store no other candidate.
+    ///
+    /// Refused unless a new secret with that number was requested, and a master in the current
     /// master list signed for it.
     Draw(crate::secret::DrawnSecret),
-    /// Puts the secret of the last `Draw` in force, once a majority of the voters holds it on disk.
-    /// Join tokens that were not used yet end. Refused for any other secret, and if a master was
-    /// removed since the `Draw`.
+    /// Activates the state secret of the last `Draw`, once a majority of the voters has it on disk.
+    /// Unused join tokens become invalid.
+    ///
+    /// Refused for any other secret, and if a master has been removed since the `Draw`.
     Rotate {
-        /// The number of the new secret.
+        /// The number of the new state secret.
         epoch: u64,
-        /// What it opens, and no other one.
+        /// A ciphertext that only the new state secret can decrypt.
         #[serde(with = "serde_bytes")]
         secret_check: Vec<u8>,
     },
-    /// The CA's key is to be held by these masters from now on, a majority of which signs. Replaces
-    /// a sharing that is under way. Refused: dealers that do not make up the key, holders that are
-    /// no masters, fewer holders than the master list calls for, commitments that do not fit the
-    /// dealers' shares.
+    /// Starts to redistribute the CA's private key among `holders`, a majority of whom can then
+    /// sign. Replaces any redistribution in progress.
+    ///
+    /// Refused if the dealers' shares do not make up the key, or if their commitments do not match
+    /// their shares. Also refused if a holder is not a master, or if there are fewer holders than
+    /// the master list requires.
     Share {
-        /// Holders whose shares make up the key, as many as have to sign together.
+        /// The current holders that deal out the new shares. There are as many as are needed to
+        /// sign, so their shares make up the key.
         dealers: Vec<MasterId>,
-        /// Who is to hold shares.
+        /// The masters that will hold the new shares.
         holders: Vec<MasterId>,
-        /// The number for which the dealers made their commitments. Refused unless it is the next
-        /// one.
+        /// The number of the redistribution for which the dealers made their commitments. The
+        /// command is refused unless it is the next number.
         #[serde(default)]
         number: u64,
-        /// One commitment for each dealer, in their order.
+        /// One commitment for each dealer, in the order of `dealers`.
         #[serde(default)]
         commitments: Vec<DealerCommitment>,
     },
-    /// Records that a holder of the CA's key dealt wrongly, so that operators see it and leaders
-    /// prefer other dealers.
+    /// Records that a holder of the CA's key dealt invalid shares, so that operators can see it and
+    /// leaders prefer other dealers.
     Accuse(Accusation),
-    /// Puts the sharing that is under way in force: so many of its holders as have to sign together
-    /// have their shares on disk. Refused if these are not shares of the CA's key.
+    /// Completes the redistribution in progress, once enough of the new holders to sign have their
+    /// shares on disk. Refused if the shares do not belong to the CA's key.
     Shared {
-        /// Who holds shares now.
+        /// The masters that now hold shares of the CA's key.
         holders: Holders,
     },
 }
 
-/// Tokens of the operators' API.
+/// A command that changes the API tokens or web sessions of operators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessCommand {
-    /// Makes a token. Refused: a name or an id that another one has. Replied by [`Reply::Token`].
+    /// Creates an API token, and replies with [`Reply::Token`]. Refused if another token has the
+    /// same name or id.
     Create {
-        /// Which token.
+        /// The id of the new token.
         id: TokenId,
-        /// What checks it.
+        /// The public key with which the token is verified.
         public_key: PublicKey,
-        /// Its name.
+        /// The token's name.
         name: String,
-        /// What it may.
+        /// The token's permissions.
         grant: Grant,
-        /// How long it is good for, in milliseconds.
+        /// The token's lifetime, in milliseconds.
         ttl_ms: u64,
     },
-    /// Ends a token at once, and the jobs that were opened under it for minions that have not
-    /// accepted them. Refused if there is none.
+    /// Revokes an API token immediately. Jobs that were opened with it end for the minions that
+    /// have not accepted them yet. Refused if the token does not exist.
     Revoke {
-        /// Which token.
+        /// The id of the token to revoke.
         id: TokenId,
     },
-    /// An operator signed out of the web page: every copy of the session's cookie is invalid.
+    /// Records that an operator signed out of the web UI, which invalidates every copy of the
+    /// session's cookie.
     SignOut {
-        /// Which session.
+        /// The id of the web session.
         #[serde(with = "serde_bytes")]
         session: [u8; 16],
-        /// When it would have ended by itself; until then this is remembered.
+        /// The time at which the session would have expired. The sign-out is stored until then.
         until: LogicalTime,
     },
 }
 
-/// What an operator did, or tried to do, without a command. Operators' commands are audited
-/// automatically.
+/// A command that audits an operator's action, or attempted action, that has no command of its own.
+/// Operators' other commands are audited automatically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuditCommand {
-    /// Puts one entry into the audit log; the proposal's actor is who did it. Without one, nothing
-    /// is noted.
+    /// Adds an entry to the audit log, attributed to the proposal's actor. Does nothing if the
+    /// proposal has no actor.
     Note {
-        /// What, e.g. `snapshot.save` or `drill.run`.
+        /// The name of the action, such as `snapshot.save` or `drill.run`.
         action: String,
-        /// To what, in words.
+        /// A description of the object that the action applied to.
         target: String,
-        /// Why not, or how it went; `None` if it was done.
+        /// The reason why the action failed, or another note on its result. It is `None` if the
+        /// action simply succeeded.
         outcome: Option<String>,
     },
 }
 
-/// What apply answers. The same on every replica.
+/// The result of applying a command. It is the same on every replica.
 pub type Applied = Result<Reply, CommandError>;
 
-/// The answer of a command that was carried out.
+/// The reply to a command that was applied successfully.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Nothing more to say.
+    /// The command succeeded and has no data to return.
     Done,
-    /// The keys that changed, as they are now (as they were, for delete).
+    /// The records of the keys that changed. For deleted keys, these are the records before
+    /// deletion.
     Keys(Vec<saltern_wire::key::KeyRecord>),
-    /// The job is open for so many minions: the ids it is for, in order.
+    /// The job was opened.
     Opened {
-        /// Its name.
+        /// The job's id.
         jid: JobId,
-        /// For whom it is, sorted by id.
+        /// The minions that the job is for, sorted by id.
         minions: Vec<MinionId>,
     },
-    /// One verdict a part, in order.
+    /// The outcome for each submitted part of a return, in the order of submission.
     Recorded(Vec<saltern_wire::job::Recorded>),
-    /// The id of a joining master.
+    /// A joining master was assigned an id.
     Joined {
-        /// Its id.
+        /// The assigned master id.
         master: MasterId,
     },
-    /// A token's end.
+    /// A token was created.
     Token {
-        /// When it ends.
+        /// The time at which the token expires.
         expires: LogicalTime,
     },
 }
 
-/// Why a command changed nothing. A refusal is a value of the truth: the same on every replica.
+/// The reason why the state machine refused a command, which then changed nothing. A refusal is
+/// deterministic, so it is the same on every replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CommandError {
-    /// The command is wrong and stays wrong.
+    /// The command is invalid, and retrying it will not help.
     #[error("{0}")]
     Invalid(String),
-    /// There is no such thing.
+    /// The command refers to something that does not exist.
     #[error("{0}")]
     NotFound(String),
     /// The target matches no accepted minion.
     #[error("no accepted minion is among the targets")]
     NoTargets,
-    /// What the truth holds now stands against it.
+    /// The command conflicts with the current replicated state.
     #[error("{0}")]
     Conflict(String),
-    /// A limit of the truth.
+    /// The command would exceed a limit of the replicated state.
     #[error("{0}")]
     Limit(String),
     /// The join token is unknown, used up or expired.
@@ -510,104 +546,107 @@ pub enum CommandError {
     RequestIdReused,
 }
 
-/// What a command did that subscribers may want to know. Effects are hints: tables are facts, a
-/// lost effect is repaired by a sweep and a repeated one is harmless.
+/// A notification to the rest of a master about a change that a command made.
+///
+/// Effects are only hints, and the tables are authoritative. A periodic sweep makes up for a lost
+/// effect, and a repeated effect is harmless.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// A key was submitted, decided or deleted.
+    /// A minion key was submitted, changed its status or was deleted.
     Key {
-        /// The record as it is now; as it was, if deleted.
+        /// The key's current record, or its last record if it was deleted.
         record: Box<saltern_wire::key::KeyRecord>,
-        /// Whether it is gone.
+        /// Whether the key was deleted.
         deleted: bool,
     },
     /// A job was opened.
     JobOpened {
-        /// The job.
+        /// The signed job.
         job: Signed<Job>,
-        /// Its name.
+        /// The job's id.
         jid: JobId,
     },
     /// Minions accepted jobs.
     JobAccepted {
-        /// Which minion accepted which job.
+        /// The acceptances, each as a job id and the minion's ordinal (its dense number).
         accepted: Vec<(JobId, Ordinal)>,
     },
-    /// A whole return was recorded for the first time, or replaced `expired` or `unreachable`.
+    /// A complete return was recorded for the first time, or replaced the status `expired` or
+    /// `unreachable`.
     Returned {
-        /// The record.
+        /// The recorded return.
         record: Box<saltern_wire::job::ReturnRecord>,
     },
-    /// A minion was settled without a return: expired, unreachable, skipped or killed.
+    /// A minion's part in a job ended without a return, for example because the job expired.
     Settled {
-        /// Which job.
+        /// The job's id.
         jid: JobId,
-        /// Which minion.
+        /// The minion's ordinal (its dense number).
         ordinal: Ordinal,
-        /// Expired, unreachable, cancelled, skipped or killed.
+        /// The minion's final status: expired, unreachable, cancelled, skipped or killed.
         progress: saltern_wire::job::Progress,
     },
-    /// Minions whose turn in a batch job has come: from now on they may be offered it.
+    /// Minions got a slot in a batch job, so masters may now offer them the job.
     Released {
-        /// Which job.
+        /// The job's id.
         jid: JobId,
-        /// Whose turn it is.
+        /// The ordinals (dense numbers) of the minions that got a slot.
         ordinals: RoaringBitmap,
     },
-    /// An operator paused, resumed or ended a job, or it ended at a minion that failed, or paused
-    /// at one that was lost.
+    /// A job's status changed. An operator paused, resumed or ended the job, or it ended because a
+    /// minion failed, or paused because a minion was lost.
     JobStands {
-        /// Which job.
+        /// The job's id.
         jid: JobId,
-        /// How it stands now.
+        /// The job's new status.
         stand: JobStatus,
-        /// Which operator; `None` if the job's own rule paused or ended it.
+        /// The name of the operator, or `None` if the job's own policy paused or ended it.
         by: Option<String>,
     },
-    /// Every targeted minion of the job is settled.
+    /// Every targeted minion of a job has returned or reached another final status.
     JobDone {
-        /// Which job.
+        /// The job's id.
         jid: JobId,
     },
     /// A minion reported its grains.
     Facts {
-        /// Which minion.
+        /// The minion whose grains were stored.
         minion: MinionId,
     },
-    /// A mine value was taken.
+    /// Mine values of a minion were stored.
     Mine {
-        /// Which minion.
+        /// The minion that reported the values.
         minion: MinionId,
-        /// Of which functions.
+        /// The mine functions whose values were stored.
         functions: Vec<String>,
     },
     /// The master list changed.
     MasterList {
-        /// The new one.
+        /// The new master list.
         master_list: Signed<MasterList>,
     },
     /// A setting changed.
     Settings {
-        /// All of them now.
+        /// All settings, after the change.
         settings: Box<Settings>,
     },
-    /// An environment changed.
+    /// An environment of files or pillar changed.
     Files {
-        /// Files or pillar.
+        /// The tree (files or pillar) to which the environment belongs.
         tree: TreeKind,
-        /// Which environment.
+        /// The environment that changed.
         environment: Environment,
-        /// Its revision now; `None` if it was removed.
+        /// The environment's new git commit, or `None` if the environment was removed.
         commit: Option<ObjectId>,
     },
-    /// A snapshot took the place of all tables: anything may have changed, and no other effect says
-    /// what. A subscriber to effects reads the tables anew.
+    /// A snapshot replaced all tables. Anything may have changed, and no other effects report the
+    /// details, so subscribers must read the tables again.
     Replaced,
 }
 
 impl From<CommandError> for ApiError {
-    fn from(refused: CommandError) -> Self {
-        let code = match &refused {
+    fn from(error: CommandError) -> Self {
+        let code = match &error {
             CommandError::Invalid(_) => ApiErrorCode::Invalid,
             CommandError::NotFound(_) => ApiErrorCode::NotFound,
             CommandError::NoTargets => ApiErrorCode::NoMatch,
@@ -616,6 +655,6 @@ impl From<CommandError> for ApiError {
             CommandError::Token(_) => ApiErrorCode::Denied,
             CommandError::Denied(_) => ApiErrorCode::Forbidden,
         };
-        Self::new(code, refused.to_string())
+        Self::new(code, error.to_string())
     }
 }

@@ -1,20 +1,20 @@
-//! The data directory of a master, opened as a whole: log, state and snapshots, and whether they
-//! fit each other.
+//! Opens a master's data directory, and checks that its log, tables and snapshots are consistent
+//! with each other.
 //!
 //! ```text
-//!   <data directory>/log/         the replicated log            <data directory>/mark    how far it had come
-//!   <data directory>/state/       what applying it has made
-//!   <data directory>/snapshots/   what replaces purged entries
+//!   <data directory>/log/         the replicated log
+//!   <data directory>/mark         how far the log was synced
+//!   <data directory>/state/       the tables that result from applying the log
+//!   <data directory>/snapshots/   the snapshots that replace purged log entries
 //! ```
 //!
-//! **Invariants.** Every entry that is not in the log is in the state or in the newest snapshot:
-//! one of the two reaches at least to where the log begins. A state that is older than that without
-//! a snapshot, and an empty log beside a state that has applied entries, are corrupt: entries that
-//! were acknowledged are missing.
+//! Every purged log entry must be covered by the tables or by the newest snapshot. If neither
+//! reaches the start of the log, the directory is corrupt, because acknowledged entries are
+//! missing. The same holds for an empty log next to tables that have applied entries.
 //!
-//! A state that is ahead of the log is sound: what a majority holds is applied, whether or not this
-//! machine's own write of it is done. If the machine dies just then, Raft begins its log behind the
-//! state, and needs a snapshot that reaches there.
+//! Tables that are ahead of the log are valid. An entry is applied once a majority has it, even if
+//! this machine's own write has not finished. If the machine dies at that moment, Raft restarts its
+//! log after the last applied entry, and needs a snapshot that reaches that entry.
 
 use crate::error::StoreError;
 use crate::health::StoreHealth;
@@ -25,27 +25,31 @@ use crate::tables::Tables;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The log's directory in the data directory.
+/// The name of the subdirectory of the data directory that holds the log.
 pub const LOG: &str = "log";
-/// The state's directory in the data directory.
+/// The name of the subdirectory of the data directory that holds the tables.
 pub const STATE: &str = "state";
-/// The snapshots' directory in the data directory.
+/// The name of the subdirectory of the data directory that holds the snapshots.
 pub const SNAPSHOTS: &str = "snapshots";
 
-/// A data directory that is open.
+/// The open log, tables and snapshots of a master's data directory.
 pub struct Stores<E: LogEntry> {
     /// The replicated log.
     pub log: Log<E>,
-    /// What applying it has made.
+    /// The tables that result from applying the log.
     pub state: Arc<Tables>,
-    /// Snapshots of it.
+    /// The snapshots of the tables.
     pub snapshots: Snapshots,
-    /// What is known against them.
+    /// The record of corruption and failed writes, which all three stores share.
     pub health: StoreHealth,
 }
 
 impl<E: LogEntry> Stores<E> {
-    /// Opens (or makes) everything in `data_dir` and checks that it fits together.
+    /// Opens the log, tables and snapshots in `data_dir`, and creates any that are missing. Takes a
+    /// snapshot if the tables contain entries that neither the log nor a snapshot has.
+    ///
+    /// Fails if the directory is in use, inaccessible, corrupt or from a newer build. Entries that
+    /// are missing between the stores count as corruption.
     pub fn open(
         engine: Arc<dyn Engine>,
         data_dir: &Path,
@@ -53,52 +57,61 @@ impl<E: LogEntry> Stores<E> {
     ) -> Result<Self, StoreError> {
         let health = StoreHealth::new();
         let log = Log::open(&*engine, &data_dir.join(LOG), flush, health.clone())?;
-        let state = Tables::open(Arc::clone(&engine), &data_dir.join(STATE), health.clone())?;
+        let tables = Tables::open(Arc::clone(&engine), &data_dir.join(STATE), health.clone())?;
         let snapshots = Snapshots::open(engine, &data_dir.join(SNAPSHOTS), health.clone())?;
-        let ends = Ends {
+
+        // Check that no acknowledged entry is missing between the three stores.
+        let positions = Ends {
             log_is_empty: log.last_index().is_none()
                 && log.purged().is_none()
                 && log.vote().is_none(),
             purged: log.purged().map_or(0, |purged| purged.index),
-            applied: state.applied_index(),
+            applied: tables.applied_index(),
             snapshot: snapshots.current().map_or(0, |snapshot| snapshot.manifest.applied),
         };
 
-        health.noted(ends.check())?;
-        if ends.lacks_snapshot(log.last_index()) {
+        health.noted(positions.check())?;
+
+        // Raft needs a snapshot for the entries that only the tables contain.
+        if positions.lacks_snapshot(log.last_index()) {
             tracing::info!(
-                applied = ends.applied,
+                applied = positions.applied,
                 "the state is ahead of the log: a snapshot of it is made"
             );
-            snapshots.create(&state)?;
+            snapshots.create(&tables)?;
         }
 
-        Ok(Self { log, state, snapshots, health })
+        Ok(Self { log, state: tables, snapshots, health })
     }
 }
 
-/// Where the three of them stand.
+/// The log positions that the log, the tables and the newest snapshot have reached.
 pub(crate) struct Ends {
-    /// Nothing was ever written to the log: no entry, no vote.
+    /// Whether nothing was ever written to the log, not even a vote.
     pub(crate) log_is_empty: bool,
-    /// The last entry that is gone from the log; 0 for none.
+    /// The index of the last entry that was purged from the log, or 0 if none was.
     pub(crate) purged: u64,
-    /// The last entry that the state has applied; 0 for none.
+    /// The index of the last entry that was applied to the tables, or 0 if none was.
     pub(crate) applied: u64,
-    /// The last entry in the newest snapshot; 0 if there is none.
+    /// The index of the last entry in the newest snapshot, or 0 if there is no snapshot.
     pub(crate) snapshot: u64,
 }
 
 impl Ends {
-    /// Whether entries that the log does not hold (`last` is its last one) are in the state and in
-    /// no snapshot.
-    fn lacks_snapshot(&self, last: Option<u64>) -> bool {
-        let end = last.unwrap_or(self.purged);
-        let before_log = if self.applied > end { self.applied } else { self.purged };
-        self.snapshot < before_log
+    /// Returns whether the tables contain entries that are neither in the log nor in a snapshot.
+    /// `last_index` is the index of the log's last entry, or `None` if the log has no entries.
+    fn lacks_snapshot(&self, last_index: Option<u64>) -> bool {
+        let log_end = last_index.unwrap_or(self.purged);
+
+        // If the tables are ahead of the log, Raft restarts the log after the last applied entry.
+        let snapshot_must_reach = if self.applied > log_end { self.applied } else { self.purged };
+        self.snapshot < snapshot_must_reach
     }
 
-    /// Refuses a gap between the log and what is to stand before it.
+    /// Checks that no log entries are missing.
+    ///
+    /// Fails with `Corrupt` if the log is empty although entries were applied, or if neither the
+    /// tables nor the snapshot reach the last purged entry.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         let Self { log_is_empty, purged, applied, snapshot } = *self;
         if log_is_empty && applied > 0 {
@@ -131,49 +144,51 @@ mod tests {
 
     #[test]
     fn a_state_ahead_of_the_log_needs_a_snapshot() {
-        let ends =
+        let positions =
             |purged, applied, snapshot| Ends { log_is_empty: false, purged, applied, snapshot };
-        for (ends, last) in
-            [(ends(0, 7, 0), Some(6)), (ends(8, 8, 5), None), (ends(8, 9, 5), Some(12))]
-        {
-            assert!(ends.lacks_snapshot(last));
+        for (positions, last) in [
+            (positions(0, 7, 0), Some(6)),
+            (positions(8, 8, 5), None),
+            (positions(8, 9, 5), Some(12)),
+        ] {
+            assert!(positions.lacks_snapshot(last));
         }
 
-        for (ends, last) in [
-            (ends(0, 7, 0), Some(7)),
-            (ends(8, 8, 8), None),
-            (ends(0, 7, 7), Some(6)),
-            (ends(0, 0, 0), None),
+        for (positions, last) in [
+            (positions(0, 7, 0), Some(7)),
+            (positions(8, 8, 8), None),
+            (positions(0, 7, 7), Some(6)),
+            (positions(0, 0, 0), None),
         ] {
-            assert!(!ends.lacks_snapshot(last));
+            assert!(!positions.lacks_snapshot(last));
         }
     }
 
     #[test]
     fn a_gap_before_the_log_is_refused() {
-        let ends = |log_is_empty, purged, applied, snapshot| Ends {
+        let positions = |log_is_empty, purged, applied, snapshot| Ends {
             log_is_empty,
             purged,
             applied,
             snapshot,
         };
 
-        for sound in [
-            ends(true, 0, 0, 0),
-            ends(false, 10, 10, 0),
-            ends(false, 10, 3, 12),
-            ends(false, 0, 0, 0),
+        for valid in [
+            positions(true, 0, 0, 0),
+            positions(false, 10, 10, 0),
+            positions(false, 10, 3, 12),
+            positions(false, 0, 0, 0),
         ] {
-            assert!(sound.check().is_ok());
+            assert!(valid.check().is_ok());
         }
 
-        for (gap, says) in [
-            (ends(true, 0, 7, 0), "not even a vote"),
-            (ends(false, 10, 9, 0), "no snapshot"),
-            (ends(false, 10, 0, 9), "the snapshot at 9"),
+        for (gap, expected) in [
+            (positions(true, 0, 7, 0), "not even a vote"),
+            (positions(false, 10, 9, 0), "no snapshot"),
+            (positions(false, 10, 0, 9), "the snapshot at 9"),
         ] {
-            let refused = gap.check().expect_err(says).to_string();
-            assert!(refused.contains(says), "{refused}");
+            let message = gap.check().expect_err(expected).to_string();
+            assert!(message.contains(expected), "{message}");
         }
     }
 }

@@ -1,6 +1,7 @@
-//! Why the store could not do its work. None of these is a refusal of a command (that is
-//! [`crate::command::CommandError`], a value of the truth): each one concerns this machine only,
-//! and most of them mean that this master has to stop.
+//! The errors of this machine's storage. Most of them mean that this master has to stop.
+//!
+//! A refused command is not among them. That is a [`crate::command::CommandError`], which is the
+//! same on every replica.
 
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::codec::CodecError;
@@ -11,111 +12,120 @@ use std::path::{Path, PathBuf};
 /// A failure of this machine's storage.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The directory cannot be made, read or written.
+    /// A directory cannot be created, read or written.
     #[error(
-        "cannot use the directory {}: {source}; it must be a directory that the user running this program can read and write",
+        "cannot use the directory {}: {source}; it must be a directory that the user running \
+         this program can read and write",
         path.display()
     )]
     Directory {
-        /// Which directory.
+        /// The path of the directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// Another process has the directory open.
-    #[error("the directory {} is in use by another process; stop that one or choose another data directory", path.display())]
+    #[error(
+        "the directory {} is in use by another process; stop that one or choose another data \
+         directory",
+        path.display()
+    )]
     Locked {
-        /// Which directory.
+        /// The path of the locked directory.
         path: PathBuf,
     },
-    /// Stored bytes are not what was written. Nothing of this copy may be served, voted on or
-    /// replicated.
+    /// Stored bytes differ from the bytes that were written. None of this master's data may be
+    /// served, voted on or replicated any more.
     #[error("{what} is corrupt: {cause}")]
     Corrupt {
-        /// What was read, with its index or key.
+        /// A description of the corrupt data, including its index or key.
         what: String,
-        /// What is wrong with it.
+        /// A description of the defect.
         cause: String,
     },
-    /// What is stored came from a newer build. It is not corrupt, and this build must not touch it.
+    /// A newer build wrote the stored data. The data is not corrupt, but this build must not use or
+    /// change it.
     #[error(transparent)]
     Newer(#[from] Newer),
-    /// There is no room on the disk.
+    /// The disk is full, or a quota is exhausted.
     #[error(
-        "the disk is full: {doing} in {} failed ({cause}); free some space there, or raise the quota, and start this master \
-         again: nothing that was acknowledged is lost",
+        "the disk is full: {doing} in {} failed ({cause}); free some space there, or raise the \
+         quota, and start this master again: nothing that was acknowledged is lost",
         path.display()
     )]
     Full {
-        /// What was tried.
+        /// The operation that failed, as a phrase such as "restoring a state".
         doing: &'static str,
-        /// Where.
+        /// The file or directory on which the operation failed.
         path: PathBuf,
-        /// What the system or the engine said.
+        /// The error message from the operating system or the storage engine.
         cause: String,
     },
-    /// The file system takes no writes.
+    /// The file system is read-only.
     #[error(
-        "the file system is read-only: {doing} in {} failed ({cause}); a system mounts a disk with errors like that, so look \
-         at its log, make it writable and start this master again: nothing that was acknowledged is lost",
+        "the file system is read-only: {doing} in {} failed ({cause}); a system mounts a disk \
+         with errors like that, so look at its log, make it writable and start this master again: \
+         nothing that was acknowledged is lost",
         path.display()
     )]
     ReadOnly {
-        /// What was tried.
+        /// The operation that failed, as a phrase such as "restoring a state".
         doing: &'static str,
-        /// Where.
+        /// The file or directory on which the operation failed.
         path: PathBuf,
-        /// What the system or the engine said.
+        /// The error message from the operating system or the storage engine.
         cause: String,
     },
     /// The process or the system has no file descriptor left.
     #[error(
-        "no file descriptor is left: {doing} in {} failed ({cause}); raise the limit of open files (LimitNOFILE= of the \
-         unit) and start this master again: nothing that was acknowledged is lost",
+        "no file descriptor is left: {doing} in {} failed ({cause}); raise the limit of open \
+         files (LimitNOFILE= of the unit) and start this master again: nothing that was \
+         acknowledged is lost",
         path.display()
     )]
     Descriptors {
-        /// What was tried.
+        /// The operation that failed, as a phrase such as "restoring a state".
         doing: &'static str,
-        /// Where.
+        /// The file or directory on which the operation failed.
         path: PathBuf,
-        /// What the system or the engine said.
+        /// The error message from the operating system or the storage engine.
         cause: String,
     },
     /// The storage engine or the file system failed in another way.
     #[error("storage failed while {doing} in {}: {cause}", path.display())]
     Engine {
-        /// What was tried.
+        /// The operation that failed, as a phrase such as "restoring a state".
         doing: &'static str,
-        /// Where.
+        /// The file or directory on which the operation failed.
         path: PathBuf,
-        /// What the engine said.
+        /// The error message from the operating system or the storage engine.
         cause: String,
     },
-    /// An entry does not follow the last one.
+    /// A log entry's index does not directly follow that of the previous entry.
     #[error("entry {found} does not follow entry {last}; the log and the state disagree")]
     Order {
-        /// The last index there is.
+        /// The index of the previous entry.
         last: u64,
-        /// The index that came.
+        /// The index of the entry that was out of order.
         found: u64,
     },
-    /// A snapshot's description or a piece of it does not fit.
+    /// A snapshot's manifest, or a piece of its data, is invalid or inconsistent.
     #[error("the snapshot {id:?} cannot be used: {cause}")]
     Snapshot {
-        /// Which snapshot.
+        /// The snapshot's id.
         id: String,
-        /// Why.
+        /// The reason why the snapshot cannot be used.
         cause: String,
     },
-    /// A write failed earlier: memory may be ahead of the disk. Only a restart helps.
+    /// An earlier write failed, so the data in memory may be ahead of the disk. The master must be
+    /// restarted.
     #[error("an earlier write failed; restart this master")]
     Broken,
 }
 
 impl StoreError {
-    /// Whether a failure is that of a full disk. The engine and Raft hand the system's error on as
-    /// text only.
+    /// Returns whether the error message `cause` reports a full disk or an exhausted quota. The
+    /// storage engine and Raft pass on the system's error only as text.
     pub fn says_full(cause: &str) -> bool {
         cause.contains("No space left on device") || cause.contains("Disk quota exceeded")
     }
@@ -130,7 +140,7 @@ impl StoreError {
         match self {
             Self::Full { .. } => true,
             Self::Directory { source, .. } => Self::is_full_io(source),
-            // The cause is the text of the engine, which quotes the system's error.
+            // The cause is the engine's message, which quotes the system's error.
             Self::Corrupt { cause, .. } | Self::Snapshot { cause, .. } => Self::says_full(cause),
             Self::Locked { .. }
             | Self::Newer(_)
@@ -142,28 +152,32 @@ impl StoreError {
         }
     }
 
-    /// A file system error at `path`.
+    /// Converts the file system error `source`, which occurred during the operation `doing` on
+    /// `path`.
     pub(crate) fn file(doing: &'static str, path: &Path, source: &io::Error) -> Self {
         Self::engine(doing, path, source.to_string())
     }
 
-    /// A failure that an engine or the system put into words. What an operator can put right has a
-    /// variant of its own; the words are those of the C library, which both use.
+    /// Converts the error message `cause`, from the storage engine or the system, into an error.
+    ///
+    /// Problems that an operator can fix get their own variants. They are recognized by the C
+    /// library's wording, which both sources use.
     pub(crate) fn engine(doing: &'static str, path: &Path, cause: String) -> Self {
         let path = path.to_path_buf();
-        let says = |words: [&str; 2]| words.iter().any(|words| cause.contains(words));
+        let mentions = |phrases: [&str; 2]| phrases.iter().any(|phrase| cause.contains(phrase));
         if Self::says_full(&cause) {
             Self::Full { doing, path, cause }
-        } else if says(["Read-only file system", "read-only file system"]) {
+        } else if mentions(["Read-only file system", "read-only file system"]) {
             Self::ReadOnly { doing, path, cause }
-        } else if says(["Too many open files", "Too many open files in system"]) {
+        } else if mentions(["Too many open files", "Too many open files in system"]) {
             Self::Descriptors { doing, path, cause }
         } else {
             Self::Engine { doing, path, cause }
         }
     }
 
-    /// Whether the disk refused a write, which no other copy of the data is to blame for.
+    /// Returns whether this error is a failure of the local disk or storage engine, as opposed to a
+    /// problem with the data itself.
     pub(crate) fn is_of_the_disk(&self) -> bool {
         match self {
             Self::Full { .. }
@@ -180,7 +194,7 @@ impl StoreError {
         }
     }
 
-    /// What is wrong, without what to do about it: for a list of many findings.
+    /// Returns a short description of the problem, for use in a list of findings.
     pub(crate) fn finding(&self) -> String {
         if let Self::Corrupt { what, cause } = self {
             format!("{what}: {cause}")
@@ -189,7 +203,8 @@ impl StoreError {
         }
     }
 
-    /// What stands in a record of `what` that does not decode: of a newer build, or corrupt.
+    /// Converts the decoding error of the stored record `what`. The result is `Newer` if a newer
+    /// build wrote the record, and `Corrupt` otherwise.
     pub(crate) fn undecoded(what: impl Into<String>, error: &CodecError) -> Self {
         match error {
             CodecError::Newer { found, known } => Newer::format(what, *found, *known).into(),
@@ -200,7 +215,7 @@ impl StoreError {
         }
     }
 
-    /// Bytes that are not what was written.
+    /// Returns a `Corrupt` error for the stored data `what`, with `cause` as the defect.
     pub(crate) fn corrupt(what: impl Into<String>, cause: impl ToString) -> Self {
         Self::Corrupt { what: what.into(), cause: cause.to_string() }
     }
@@ -214,7 +229,7 @@ impl From<StoreError> for io::Error {
 
 impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
-        tracing::error!(%error, "cannot read the truth");
+        tracing::error!(%error, "cannot read the replicated state");
         Self::new(ApiErrorCode::Internal, format!("this master cannot read its data: {error}"))
     }
 }
@@ -227,7 +242,7 @@ mod tests {
 
     #[test]
     fn what_an_operator_can_put_right_is_named_with_what_to_do() {
-        for (cause, says) in [
+        for (cause, expected) in [
             (
                 "IO error: No space left on device: While appending to file: /d/000004.log",
                 "the disk is full",
@@ -241,7 +256,10 @@ mod tests {
             ("IO error: Input/output error", "storage failed while writing"),
         ] {
             let text = StoreError::engine("writing", Path::new("/d"), cause.into()).to_string();
-            assert!(text.contains(says) && text.contains(cause) && text.contains("/d"), "{text}");
+            assert!(
+                text.contains(expected) && text.contains(cause) && text.contains("/d"),
+                "{text}"
+            );
         }
     }
 

@@ -1,15 +1,15 @@
-//! How single records are protected on the disk: `version 1 · CRC32C 4 · body`. The checksum covers
-//! the version and the body.
+//! The header that protects a single record on disk. A record is stored as a 1-byte format version,
+//! a 4-byte CRC32C and the body. The checksum covers the version and the body.
 
 use crate::error::StoreError;
 use saltern_wire::level::Newer;
 
-/// The version that is written, and the newest that this build reads.
+/// The format version that this build writes, which is also the newest that it can read.
 const VERSION: u8 = 1;
-/// Bytes before the body.
+/// The length of the header (version and checksum), in bytes.
 const HEADER_BYTES: usize = 5;
 
-/// `body` with its header.
+/// Returns `body` with a header in front that holds the format version and a checksum.
 pub(crate) fn seal(body: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(HEADER_BYTES + body.len());
     out.push(VERSION);
@@ -18,7 +18,10 @@ pub(crate) fn seal(body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The body of what [`seal`] wrote, or what is wrong with it.
+/// Verifies the header of a record that [`seal`] wrote, and returns the body.
+///
+/// Fails with a description if the record is truncated, has a wrong checksum or has another format
+/// version.
 pub(crate) fn open(bytes: &[u8]) -> Result<&[u8], String> {
     let Some((&[version, a, b, c, d], body)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
         return Err(format!("it has {} bytes, fewer than its header", bytes.len()));
@@ -32,7 +35,10 @@ pub(crate) fn open(bytes: &[u8]) -> Result<&[u8], String> {
     Ok(body)
 }
 
-/// [`open`] for a record of `what`: whole but of a newer build, or corrupt.
+/// Verifies a record like [`open`], but returns a store error that names the record as `what`.
+///
+/// Fails with `Newer` if the record is intact but has a newer format version, and with `Corrupt`
+/// otherwise.
 pub(crate) fn open_of(what: impl Into<String>, bytes: &[u8]) -> Result<&[u8], StoreError> {
     open(bytes).map_err(|cause| match bytes.split_first_chunk::<HEADER_BYTES>() {
         Some((&[version, a, b, c, d], body))
@@ -44,7 +50,8 @@ pub(crate) fn open_of(what: impl Into<String>, bytes: &[u8]) -> Result<&[u8], St
     })
 }
 
-/// The checksum that stands in what [`seal`] wrote; zero for bytes that are too short to be such.
+/// Returns the checksum from the header of a record that [`seal`] wrote, or 0 if `sealed` is
+/// shorter than a header.
 pub(crate) fn checksum_of(sealed: &[u8]) -> u32 {
     match sealed.split_first_chunk::<HEADER_BYTES>() {
         Some((&[_, a, b, c, d], _)) => u32::from_be_bytes([a, b, c, d]),
@@ -68,15 +75,15 @@ mod tests {
     #[test]
     fn a_newer_record_is_named_and_not_called_corrupt() {
         let newer = [[2].as_slice(), &checksum(2, b"entry").to_be_bytes(), b"entry"].concat();
-        let refused = open_of("log entry 7", &newer).expect_err("of a newer build");
-        assert!(matches!(refused, StoreError::Newer(_)), "{refused}");
+        let error = open_of("log entry 7", &newer).expect_err("of a newer build");
+        assert!(matches!(error, StoreError::Newer(_)), "{error}");
 
-        let text = refused.to_string();
+        let text = error.to_string();
         assert!(text.contains("log entry 7") && text.contains("format version 2"), "{text}");
-        let mut bent = newer;
-        bent[6] ^= 1;
+        let mut corrupted = newer;
+        corrupted[6] ^= 1;
         assert!(
-            matches!(open_of("log entry 7", &bent), Err(StoreError::Corrupt { .. })),
+            matches!(open_of("log entry 7", &corrupted), Err(StoreError::Corrupt { .. })),
             "a bit is flipped as well"
         );
     }
@@ -86,9 +93,9 @@ mod tests {
         let sealed = seal(b"entry");
         assert_eq!(open(&sealed), Ok(b"entry".as_slice()));
         for bit in 0..sealed.len() * 8 {
-            let mut bent = sealed.clone();
-            bent[bit / 8] ^= 1 << (bit % 8);
-            assert!(open(&bent).is_err(), "bit {bit}");
+            let mut corrupted = sealed.clone();
+            corrupted[bit / 8] ^= 1 << (bit % 8);
+            assert!(open(&corrupted).is_err(), "bit {bit}");
         }
 
         for len in 0..sealed.len() {

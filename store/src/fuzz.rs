@@ -1,8 +1,8 @@
-//! Fuzz targets of everything that the store reads back from a disk or takes from another master.
+//! Fuzz targets for everything that the store reads from disk or receives from another master.
 //!
-//! A checksum refuses nearly every mutation, so that each target is also given its input with a
-//! checksum that fits: what stands behind it has to be safe by itself. What is accepted means the
-//! same after it was written and read once more.
+//! A checksum rejects nearly every mutation. Each target therefore also gets its input with a valid
+//! checksum, because the decoder behind the checksum must be safe by itself. Any accepted value
+//! must be unchanged after it is encoded and decoded again.
 
 use crate::command::Proposal;
 use crate::kv::memory::MemoryEngine;
@@ -15,7 +15,7 @@ use saltern_wire::codec::Encoded;
 use std::ops::ControlFlow;
 use std::path::Path;
 
-/// Rows of one table that stand in the corpus.
+/// The number of rows from each table that seed the corpus.
 const ROWS_PER_TABLE: usize = 2;
 
 fn fixture(name: &str) -> Vec<u8> {
@@ -23,7 +23,8 @@ fn fixture(name: &str) -> Vec<u8> {
     std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Whether `bytes` decode; what they mean must be the same once more.
+/// Returns whether `bytes` decode as a `T`. If they do, asserts that the value survives a round
+/// trip through the encoder.
 fn same_again<T: Encoded>(bytes: &[u8]) -> bool {
     let Ok(value) = saltern_wire::decode::<T>(bytes) else { return false };
     let once = saltern_wire::encode(&value);
@@ -64,23 +65,28 @@ fn fuzz_log_record() {
     }
 
     saltern_wire::fuzz!("log_record", |bytes: &[u8]| {
-        // The two records of the log that are not the caller's.
+        // The log's two internal records, its generation and its purge position, are parsed by
+        // length alone.
         assert_eq!(log::parse_generation(bytes).is_ok(), bytes.len() == 8);
         assert_eq!(log::split_purged(bytes).is_ok(), bytes.len() >= 8);
         same_again::<Proposal>(bytes)
     });
 }
 
-/// An input as table, length of the key, key and row.
+/// Encodes a row as fuzz input: the table's index, the key's length, the key and the row. Returns
+/// `None` if the key is too long or the table is not part of the replicated state.
 fn row_input(table: Table, key: &[u8], row: &[u8]) -> Option<Vec<u8>> {
-    let place = u8::try_from(Table::OF_STATE.iter().position(|found| *found == table)?).ok()?;
-    Some([&[place, u8::try_from(key.len()).ok()?], key, row].concat())
+    let table_index =
+        u8::try_from(Table::OF_STATE.iter().position(|candidate| *candidate == table)?).ok()?;
+    Some([&[table_index, u8::try_from(key.len()).ok()?], key, row].concat())
 }
 
+/// Splits fuzz input into a table, a key and a row. Returns `None` if the input is too short or
+/// names no table.
 fn split_row(input: &[u8]) -> Option<(Table, &[u8], &[u8])> {
-    let (&[place, len], rest) = input.split_first_chunk::<2>()?;
+    let (&[table_index, len], rest) = input.split_first_chunk::<2>()?;
     let (key, row) = rest.split_at_checked(usize::from(len))?;
-    Some((*Table::OF_STATE.get(usize::from(place))?, key, row))
+    Some((*Table::OF_STATE.get(usize::from(table_index))?, key, row))
 }
 
 #[test]
@@ -90,27 +96,29 @@ fn fuzz_state_row() {
     disk.append_file(&dir.join("tables"), &fixture("state-1.bin")).expect("in memory");
 
     let kv = disk.open_read_only(dir, Kind::State).expect("a fixture");
-    for found in Table::OF_STATE {
-        let rows = kv.scan(found, &Span::all(), Direction::Forward, usize::MAX).expect("in memory");
+    for state_table in Table::OF_STATE {
+        let rows =
+            kv.scan(state_table, &Span::all(), Direction::Forward, usize::MAX).expect("in memory");
 
-        // Small ones say as much as large ones.
+        // Seed the corpus with small rows, which exercise the decoder as well as large ones.
         let small = rows.iter().filter(|(_, row)| row.len() < 8192).take(ROWS_PER_TABLE);
         for (number, (key, row)) in small.enumerate() {
-            let input = row_input(found, key, row).expect("a short key");
-            saltern_wire::keep!("state_row", &format!("{}-{number}", found.name()), input);
+            let input = row_input(state_table, key, row).expect("a short key");
+            saltern_wire::keep!("state_row", &format!("{}-{number}", state_table.name()), input);
         }
 
-        // Every row of the fixture is one that a check takes.
-        let checked = kv.verify(found, &mut |key, row| {
-            table::check(found, key, row)
-                .unwrap_or_else(|error| panic!("{}: {error}", found.name()));
+        // Every row of the fixture must pass the check.
+        let checked = kv.verify(state_table, &mut |key, row| {
+            table::check(state_table, key, row)
+                .unwrap_or_else(|error| panic!("{}: {error}", state_table.name()));
             ControlFlow::Continue(())
         });
         checked.expect("in memory");
     }
 
     saltern_wire::fuzz!("state_row", |input: &[u8]| {
-        split_row(input).is_some_and(|(found, key, row)| table::check(found, key, row).is_ok())
+        split_row(input)
+            .is_some_and(|(state_table, key, row)| table::check(state_table, key, row).is_ok())
     });
 }
 
@@ -128,22 +136,25 @@ fn fuzz_durable_mark() {
     saltern_wire::keep!("durable_mark", "empty", saltern_wire::encode(&MarkRow::default()));
 
     saltern_wire::fuzz!("durable_mark", |record: &[u8]| {
-        // As it is: a whole file with these bytes, which no checksum vouches for.
+        // Used as a whole mark file, the input has no valid checksum and must be rejected.
         let mut file = record.to_vec();
         file.resize(mark::BYTES, 0);
         assert!(mark::read(Path::new("mark"), &file).is_err());
-        // In a slot with a length and a checksum that fit, and in one whose length is what the
-        // first two bytes say.
-        let sealed = |mut body: Vec<u8>| {
+        // Now put the input into a slot with a valid checksum. First its own first two bytes serve
+        // as the length, and then the correct length is put in front.
+        let open_as_slot = |mut body: Vec<u8>| {
             body.resize(SLOT_BYTES - 5, 0);
             MarkRow::open(&frame::seal(&body))
         };
-        drop(sealed(record.to_vec()));
+        drop(open_as_slot(record.to_vec()));
         let Ok(len) = u16::try_from(record.len()) else { return false };
-        let Ok(found) = sealed([&len.to_be_bytes(), record].concat()) else { return false };
-        match found.seal() {
-            Ok(slot) => assert_eq!(MarkRow::open(&slot), Ok(found)),
-            // Canonical bytes may be longer than those that were read: then it is refused, not cut.
+        let Ok(decoded) = open_as_slot([&len.to_be_bytes(), record].concat()) else { return false };
+
+        // A record that was accepted must survive a round trip.
+        match decoded.seal() {
+            Ok(slot) => assert_eq!(MarkRow::open(&slot), Ok(decoded)),
+            // The canonical encoding may be longer than the input. If it does not fit a slot, it
+            // must be refused, not truncated.
             Err(cause) => assert!(cause.contains("more than a slot takes"), "{cause}"),
         }
         true
@@ -153,32 +164,36 @@ fn fuzz_durable_mark() {
 #[test]
 fn fuzz_snapshot_manifest() {
     let file = |name: &str| FileEntry { name: name.into(), len: 4096, digest: [7; 32] };
-    let at = |applied, membership| Position {
+    let position_at = |applied, membership| Position {
         applied,
         position: Some(vec![1; 30]),
         membership,
         chain: None,
     };
 
-    let one = Manifest::new(at(42, None), vec![file("000017.sst")]);
+    // Seed the corpus with manifests of one file and of four files.
+    let one = Manifest::new(position_at(42, None), vec![file("000017.sst")]);
     let files =
         vec![file("CURRENT"), file("MANIFEST-000005"), file("000017.sst"), file("OPTIONS-000009")];
-    let four = Manifest::new(at(9000, Some(vec![2; 90])), files);
+    let four = Manifest::new(position_at(9000, Some(vec![2; 90])), files);
     saltern_wire::keep!("snapshot_manifest", "one", saltern_wire::encode(&one));
     saltern_wire::keep!("snapshot_manifest", "four", saltern_wire::encode(&four));
 
     saltern_wire::fuzz!("snapshot_manifest", |body: &[u8]| {
         drop(Manifest::decode(body));
-        // A peer that sends a manifest can give it any checksum and any id.
+        // A peer can send a manifest with any checksum and any id, so also decode the input with a
+        // matching id.
         if let Ok(claimed) = saltern_wire::decode::<Manifest>(body) {
-            let standing = Position {
+            let claimed_position = Position {
                 applied: claimed.applied,
                 position: None,
                 membership: None,
                 chain: claimed.chain,
             };
-            drop(Manifest::decode(&Manifest::new(standing, claimed.files).encode()));
+            drop(Manifest::decode(&Manifest::new(claimed_position, claimed.files).encode()));
         }
+
+        // An accepted manifest has only plain file names, and survives a round trip.
         let Ok(manifest) = Manifest::decode(&frame::seal(body)) else { return false };
         assert!(manifest.files.iter().all(|file| Path::new(&file.name).components().count() == 1));
         assert_eq!(Manifest::decode(&manifest.encode()).expect("its own bytes"), manifest);

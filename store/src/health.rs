@@ -1,19 +1,22 @@
-//! Whether this copy can still be trusted, and whether its disk still takes writes. The code that
-//! meets corruption or a failed write records it here; the master watches for either and stops.
+//! Tracks whether this master's stored data can still be trusted, and whether its disk still
+//! accepts writes. Code that finds corruption or a failed write records it here. The master watches
+//! for either, and stops.
 //!
-//! **Invariants.** The first cause stays. It is noted before the error that brings it is returned.
-//! From then on the log takes no vote and no entry and the state applies nothing: suspect data is
-//! not voted on, served or replicated while the process is on its way to its end.
+//! Only the first error of each kind is retained, and it is recorded before it is returned to the
+//! caller. From then on, the log accepts no vote and no entry, and the tables apply nothing.
+//! Suspect data is thus never voted on, served or replicated while the process shuts down.
 
 use crate::error::StoreError;
 use std::sync::{Arc, OnceLock};
 
-/// What is known against this copy. Clones share it.
+/// The record of fatal storage problems on this master: corruption, a failed write, or data from a
+/// newer build. Clones share the same record.
 #[derive(Debug, Clone, Default)]
 pub struct StoreHealth {
     shared: Arc<Shared>,
 }
 
+/// The message of the first error of each fatal kind.
 #[derive(Debug, Default)]
 struct Shared {
     corrupt: OnceLock<String>,
@@ -22,13 +25,13 @@ struct Shared {
 }
 
 impl StoreHealth {
-    /// Nothing is known against it.
+    /// Creates a record with no known problems.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Notes `error` if it says that stored bytes are not what was written, or of a newer build.
-    /// The first one stays.
+    /// Records `error` if it reports corrupt data or data from a newer build, and ignores any other
+    /// error. Only the first error of each kind is retained.
     pub fn doubt(&self, error: &StoreError) {
         if matches!(error, StoreError::Newer(_)) && self.shared.newer.set(error.to_string()).is_ok()
         {
@@ -37,45 +40,53 @@ impl StoreHealth {
         if matches!(error, StoreError::Corrupt { .. })
             && self.shared.corrupt.set(error.to_string()).is_ok()
         {
-            tracing::error!(%error, "this master's data cannot be trusted: it stops serving, voting and replicating");
+            tracing::error!(
+                %error,
+                "this master's data cannot be trusted: it stops serving, voting and replicating"
+            );
         }
     }
 
-    /// Notes that a write or sync failed, so that the disk's content is unknown. The first one
-    /// stays. If it failed because of corrupt bytes, they are the cause.
+    /// Records that a write or sync failed, which leaves the disk's content unknown. Only the first
+    /// failure is retained. If `error` reports corrupt data, it is recorded as corruption instead.
     pub fn fail(&self, error: &StoreError) {
         if matches!(error, StoreError::Corrupt { .. }) {
-            return self.doubt(error);
+            self.doubt(error);
+            return;
         }
         if self.shared.failed.set(error.to_string()).is_ok() {
             tracing::error!(%error, "this master's disk takes no more writes: it stops");
         }
     }
 
-    /// Why the stored bytes cannot be trusted, if they cannot: this master has to join again.
+    /// Returns the first corruption error, or `None` if there was none. A master with corrupt data
+    /// has to rejoin the cluster.
     pub fn cause(&self) -> Option<String> {
         self.shared.corrupt.get().cloned()
     }
 
-    /// Which write failed, if one did: a restart helps when what is named in it has been put right.
+    /// Returns the error of the first failed write, or `None` if there was none. The master can be
+    /// restarted once the reported problem is fixed.
     pub fn failure(&self) -> Option<String> {
         self.shared.failed.get().cloned()
     }
 
-    /// What was met that only a newer build understands: this master goes on, with everything it
-    /// has, once its program was upgraded.
+    /// Returns the first error about data that only a newer build understands, or `None` if there
+    /// was none. After an upgrade, the master continues with all of its data.
     pub fn newer(&self) -> Option<String> {
         self.shared.newer.get().cloned()
     }
 
-    /// Whether there is a cause or a failure.
+    /// Returns whether corruption, a failed write or data from a newer build has been recorded. The
+    /// master must then stop.
     pub fn is_lost(&self) -> bool {
         self.shared.newer.get().is_some()
             || self.shared.corrupt.get().is_some()
             || self.shared.failed.get().is_some()
     }
 
-    /// `result`, with its error noted if it is one of corrupt bytes.
+    /// Returns `result` unchanged, after recording its error if that reports corrupt data or data
+    /// from a newer build.
     pub(crate) fn noted<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         result.inspect_err(|error| self.doubt(error))
     }

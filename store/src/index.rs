@@ -1,6 +1,8 @@
-//! What apply and the views need at every step, in memory: counters, keys, names, open jobs.
-//! Everything here is also on the disk and is rebuilt from it when the state is opened; the disk is
-//! the truth.
+//! The in-memory index of the data that the state machine and the views need constantly: counters,
+//! keys, minion ids and open jobs.
+//!
+//! Everything here is also on disk, which is authoritative. The index is rebuilt from the disk when
+//! the tables are opened.
 
 use crate::error::StoreError;
 use crate::kv::Kv;
@@ -27,48 +29,55 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A job that at least one minion owes an answer for.
+/// A job for which at least one minion has not finished. Its sets of minions hold ordinals, the
+/// minions' dense numbers.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct OpenJob {
     pub(crate) opened: LogicalTime,
-    /// The token under which it was opened, if it was one.
+    /// The API token with which the job was opened, if any.
     pub(crate) token: Option<TokenId>,
     pub(crate) expires: LogicalTime,
-    /// The revisions of files and pillar that it keeps usable.
+    /// The git commits of files and pillar that must stay usable while the job is open.
     pub(crate) revisions: Vec<ObjectId>,
+    /// All minions that the job is for.
     pub(crate) expected: RoaringBitmap,
-    /// May accept it, and have not.
+    /// The minions that may accept the job and have not done so yet.
     pub(crate) waiting: RoaringBitmap,
-    /// Have accepted it and not answered.
+    /// The minions that have accepted the job and have not returned yet.
     pub(crate) accepted: RoaringBitmap,
-    /// Those of a long answer of which pieces are missing: for all others there is nothing to look
-    /// for.
+    /// The minions whose long return has only partly arrived. For all other minions, there are no
+    /// stored parts to look up.
     pub(crate) partial: RoaringBitmap,
-    /// Minions with a result.
+    /// The number of minions that have returned a result.
     pub(crate) returned: u32,
-    /// Their turn has not come. Empty, unless the job is a batch job or a deployment.
+    /// The minions that are queued and may not accept the job yet. It is empty unless the job is a
+    /// batch job or a deployment.
     pub(crate) held: RoaringBitmap,
+    /// Whether the job is paused, and why it was ended, if it was.
     pub(crate) stand: JobStatus,
-    /// Where the next tick is told to go on with it.
+    /// The time at which remaining work on this job was deferred to the next tick, because one
+    /// command could not finish it. It is `None` if no work is deferred.
     pub(crate) more: Option<LogicalTime>,
     pub(crate) batch: Option<Box<BatchProgress>>,
-    /// What it deploys, if it is a deployment.
+    /// The scope that the job deploys, or `None` if the job is not a deployment.
     pub(crate) scope: Option<String>,
 }
 
-/// What a batch job has besides.
+/// The additional state of an open batch job. A minion needs one of the job's slots to run it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct BatchProgress {
     pub(crate) policy: BatchPolicy,
-    /// How many may have it at one time.
+    /// The number of slots, which is the number of minions that may have the job at the same time.
     pub(crate) width: u64,
-    /// Those who are waiting: until when they may accept it.
+    /// The deadline for accepting the job, for each minion that was offered a slot, by ordinal.
     pub(crate) turns: BTreeMap<u32, LogicalTime>,
-    /// Those whose place stays empty behind them: until when.
+    /// The time until which a finished minion's slot stays unused because of `batch_wait`, by
+    /// ordinal.
     pub(crate) rests: BTreeMap<u32, LogicalTime>,
 }
 
 impl BatchProgress {
+    /// Creates the state of a batch job for `expected` minions, with all slots free.
     pub(crate) fn new(policy: BatchPolicy, expected: u64) -> Self {
         Self {
             policy,
@@ -78,14 +87,15 @@ impl BatchProgress {
         }
     }
 
-    /// Until when a minion whose turn comes at `time` may accept a job that ends at `expires`.
+    /// Returns the deadline for accepting the job for a minion that is offered a slot at `time`.
+    /// The deadline is never later than `expires`, the job's expiry.
     pub(crate) fn turn_ends(&self, time: LogicalTime, expires: LogicalTime) -> LogicalTime {
         time.plus(Duration::from_millis(self.policy.slot_timeout_ms)).min(expires)
     }
 }
 
 impl OpenJob {
-    /// The revisions that `job` names.
+    /// Returns the git commits of files and pillar that `job` refers to.
     pub(crate) fn revisions_of(job: &Job) -> Vec<ObjectId> {
         job.revisions
             .iter()
@@ -94,42 +104,49 @@ impl OpenJob {
             .collect()
     }
 
-    /// Whether `ordinal` owes an answer, or will when its turn comes.
+    /// Returns whether the job still expects a return from the minion `ordinal`. This includes a
+    /// minion that is queued for a slot.
     pub(crate) fn is_owed_by(&self, ordinal: Ordinal) -> bool {
-        [&self.waiting, &self.accepted, &self.held].iter().any(|whom| whom.contains(ordinal.0))
+        [&self.waiting, &self.accepted, &self.held]
+            .iter()
+            .any(|minions| minions.contains(ordinal.0))
     }
 
-    /// Returns whether this is a batch in which `ordinal` has claimed its slot and not answered
-    /// yet, so that it may be running the job.
+    /// Returns whether this is a batch job in which the minion `ordinal` has claimed its slot and
+    /// has not returned yet, so that it may be running the job.
     pub(crate) fn has_confirmed_slot(&self, ordinal: Ordinal) -> bool {
         self.batch.is_some() && self.accepted.contains(ordinal.0)
     }
 
-    /// Whether every minion is settled.
+    /// Returns whether every minion has returned or reached another final status.
     pub(crate) fn is_done(&self) -> bool {
         self.waiting.is_empty() && self.accepted.is_empty() && self.held.is_empty()
     }
 
-    /// Whether an operator ended it: no minion is offered it any more.
+    /// Returns whether an operator ended the job, so that it is no longer offered to any minion.
     pub(crate) fn is_killed(&self) -> bool {
         self.stand.end_reason == Some(EndReason::Killed)
     }
 
-    /// How many have it, or may have it, at this moment.
+    /// Returns the number of minions that have accepted the job and not returned, or that may
+    /// accept it now.
     pub(crate) fn running(&self) -> u64 {
         self.waiting.len() + self.accepted.len()
     }
 }
 
-/// The state in memory.
+/// The frequently used part of the replicated state, held in memory.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Index {
+    /// The index of the last applied log entry.
     pub(crate) applied: u64,
     /// The cluster's feature level.
     pub(crate) level: u32,
-    /// What the entries so far have changed, as a hash.
+    /// A running hash of all changes that the applied entries have made.
     pub(crate) chain: Chain,
+    /// The Raft position of the last applied entry, as the caller encoded it.
     pub(crate) position: Option<Vec<u8>>,
+    /// The last applied Raft membership, as the caller encoded it.
     pub(crate) membership: Option<Vec<u8>>,
     pub(crate) time: LogicalTime,
     pub(crate) settings: Settings,
@@ -137,55 +154,63 @@ pub(crate) struct Index {
     pub(crate) master_list: Option<Signed<MasterList>>,
     pub(crate) next_ordinal: u32,
     pub(crate) next_master: u64,
+    /// The total size in bytes of the stored orphans, which are returns for jobs that the cluster
+    /// does not know.
     pub(crate) orphans_bytes: u64,
-    /// How much of that each minion takes.
+    /// The size in bytes of each minion's orphaned returns.
     pub(crate) orphans_bytes_by: BTreeMap<Ordinal, u64>,
     pub(crate) newest_job: Option<JobId>,
-    /// Keys that are not denied.
+    /// All minion keys except the denied ones.
     pub(crate) keys: BTreeMap<MinionId, KeyRecord>,
-    /// How many of them are pending, by the source that they came from.
+    /// The number of pending keys, by the network address from which they were submitted.
     pub(crate) pending: Shares<String>,
-    /// Every ordinal ever given.
+    /// The minion id of every ordinal (dense minion number) that was ever assigned.
     pub(crate) names: BTreeMap<Ordinal, MinionId>,
-    /// Ordinals of accepted keys.
+    /// The ordinals of the minions whose keys are accepted.
     pub(crate) accepted: RoaringBitmap,
-    /// Changed by [`Index::put_open`] and [`Index::remove_open`], but for what happens to a job
-    /// while it is open.
+    /// The open jobs. Add and remove jobs only with [`Index::put_open`] and [`Index::remove_open`],
+    /// which maintain the counts per token. An open job's fields may be changed directly.
     pub(crate) open: BTreeMap<JobId, OpenJob>,
-    /// How many jobs are open, by the token under which they were.
+    /// The number of open jobs, by the API token with which they were opened.
     pub(crate) open_by: Shares<TokenId>,
-    /// API tokens.
+    /// The API tokens.
     pub(crate) access: BTreeMap<TokenId, AccessRow>,
-    /// From where on there is something in the timeline.
+    /// A lower bound on the earliest timer of each kind, which speeds up searches of the timeline
+    /// table.
     pub(crate) horizons: Horizons,
-    /// Where the audit log begins and ends.
+    /// The positions at which the audit log begins and ends.
     pub(crate) audit: AuditHead,
-    /// Environments of files and pillar.
+    /// The environments of files and pillar.
     pub(crate) environments: Environments,
 }
 
 impl Index {
-    /// Reads everything from `kv`. Refuses a state of a level that this build does not know before
-    /// it looks at any row.
+    /// Builds the index from the tables in `kv`.
+    ///
+    /// Fails if a row is unreadable or corrupt. Fails with `Newer`, before reading any other row,
+    /// if this build does not support the tables' feature level.
     pub(crate) fn load(kv: &Arc<dyn Kv>) -> Result<Self, StoreError> {
         let number = |name: &str| meta::number(kv, name);
-        let count = |name: &str, first: u64| Ok::<_, StoreError>(number(name)?.unwrap_or(first));
+        let number_or =
+            |name: &str, default: u64| Ok::<_, StoreError>(number(name)?.unwrap_or(default));
         let level = level::read(kv)?;
-        let next_ordinal = u32::try_from(count(meta::NEXT_ORDINAL, 1)?)
+        let next_ordinal = u32::try_from(number_or(meta::NEXT_ORDINAL, 1)?)
             .map_err(|error| StoreError::corrupt("the counter next_ordinal", error))?;
+
+        // Load the counters and the tables that map directly to a field.
         let mut index = Self {
-            applied: count(meta::APPLIED, 0)?,
+            applied: number_or(meta::APPLIED, 0)?,
             level,
             chain: Chain::load(kv)?,
             position: meta::bytes(kv, meta::POSITION)?,
             membership: meta::bytes(kv, meta::MEMBERSHIP)?,
-            time: LogicalTime::from_unix_micros(count(meta::TIME, 0)?),
+            time: LogicalTime::from_unix_micros(number_or(meta::TIME, 0)?),
             settings: meta::settings(kv)?,
             ca: meta::ca(kv)?,
             master_list: meta::master_list(kv)?,
             next_ordinal,
-            next_master: count(meta::NEXT_MASTER, 1)?,
-            orphans_bytes: count(meta::ORPHANS_BYTES, 0)?,
+            next_master: number_or(meta::NEXT_MASTER, 1)?,
+            orphans_bytes: number_or(meta::ORPHANS_BYTES, 0)?,
             orphans_bytes_by: returns::orphans_bytes_by(kv)?,
             newest_job: meta::newest_job(kv)?,
             keys: BTreeMap::new(),
@@ -200,19 +225,21 @@ impl Index {
             environments: environment::all(kv)?,
         };
 
+        // Add keys and open jobs one by one, which also rebuilds the counts derived from them.
         for record in key::all(kv)? {
             index.put_key(record);
         }
 
-        for (jid, stand) in job::open(kv)? {
-            index.put_open(jid, load_open(kv, jid, stand)?);
+        for (jid, status) in job::open(kv)? {
+            index.put_open(jid, load_open(kv, jid, status)?);
         }
 
         index.load_places(kv)?;
         Ok(index)
     }
 
-    /// What the timeline says about open jobs and nothing else does.
+    /// Restores the parts of the open jobs that only the timeline table stores: slot cooldowns and
+    /// deferred work.
     fn load_places(&mut self, kv: &Arc<dyn Kv>) -> Result<(), StoreError> {
         for (time, subject) in timeline::all(kv, Due::Rest)? {
             let (jid, ordinal) = job::parse_place(&subject)?;
@@ -229,26 +256,29 @@ impl Index {
         Ok(())
     }
 
-    /// The usable revisions of a tree; one may come more than once.
+    /// Returns the git commits of `tree` (files or pillar) that jobs may still use. A commit may
+    /// appear more than once.
     pub(crate) fn usable(&self, tree: TreeKind) -> impl Iterator<Item = ObjectId> {
         let rows = self.environments.values().filter(move |row| row.tree == tree);
         rows.flat_map(|row| &row.revisions).map(|revision| revision.commit)
     }
 
-    /// Puts a job that is open, keeping the counts.
+    /// Adds an open job, and counts it against the token that opened it.
     pub(crate) fn put_open(&mut self, jid: JobId, open: OpenJob) {
         self.open_by.take(open.token.as_ref());
         self.open.insert(jid, open);
     }
 
-    /// Removes a job that is done, keeping the counts.
+    /// Removes a finished job, and stops counting it against its token. Returns `None` if the job
+    /// was not open.
     pub(crate) fn remove_open(&mut self, jid: JobId) -> Option<OpenJob> {
         let open = self.open.remove(&jid)?;
         self.open_by.give_back(open.token.as_ref());
         Some(open)
     }
 
-    /// Puts a key that is not denied, keeping the counts.
+    /// Adds or replaces a minion's key, which must not be a denied key. Updates the pending counts
+    /// and the set of accepted minions.
     pub(crate) fn put_key(&mut self, record: KeyRecord) {
         self.remove_key(&record.minion.clone());
         if record.state == KeyState::Pending {
@@ -260,7 +290,8 @@ impl Index {
         self.keys.insert(record.minion.clone(), record);
     }
 
-    /// Removes a key that is not denied, keeping the counts.
+    /// Removes a minion's key, and updates the pending counts and the set of accepted minions.
+    /// Returns the removed record, or `None` if there was none.
     pub(crate) fn remove_key(&mut self, minion: &MinionId) -> Option<KeyRecord> {
         let record = self.keys.remove(minion)?;
         if record.state == KeyState::Pending {
@@ -273,24 +304,26 @@ impl Index {
     }
 }
 
-fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: JobStatus) -> Result<OpenJob, StoreError> {
+/// Rebuilds the in-memory state of the open job `jid` from its record and its minions' progress
+/// rows. Fails if the record is missing or a row is corrupt.
+fn load_open(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<OpenJob, StoreError> {
     let absent = || StoreError::corrupt(format!("the open job {jid}"), "it has no record");
     let row = job::get(kv, jid)?.ok_or_else(absent)?;
-    let intent =
+    let spec =
         row.job.peek().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
-    let holds = row.holds();
+    let starts_queued = row.holds();
 
     let mut open = OpenJob {
         opened: row.opened,
         token: row.token,
-        expires: intent.expires(),
-        revisions: OpenJob::revisions_of(&intent),
+        expires: spec.expires(),
+        revisions: OpenJob::revisions_of(&spec),
         accepted: RoaringBitmap::new(),
         partial: returns::incomplete(kv, jid)?,
         returned: 0,
         waiting: RoaringBitmap::new(),
         held: RoaringBitmap::new(),
-        stand,
+        stand: status,
         more: None,
         batch: row
             .batch_policy
@@ -299,9 +332,10 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: JobStatus) -> Result<OpenJob, 
         scope: row.scope,
     };
 
-    let mut untouched = open.expected.clone();
+    // Sort the minions into the job's sets by their stored progress.
+    let mut without_progress = open.expected.clone();
     for (ordinal, row) in job::progress_of(kv, jid)? {
-        untouched.remove(ordinal.0);
+        without_progress.remove(ordinal.0);
         match row.progress {
             Progress::Waiting => {
                 open.waiting.insert(ordinal.0);
@@ -313,6 +347,7 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: JobStatus) -> Result<OpenJob, 
                 open.accepted.insert(ordinal.0);
             }
             Progress::Returned | Progress::Failed | Progress::Interrupted => open.returned += 1,
+            // A queued minion has no progress row, so this status is never stored.
             Progress::Held => {
                 return Err(StoreError::corrupt(format!("the open job {jid}"), "a row says held"));
             }
@@ -325,6 +360,11 @@ fn load_open(kv: &Arc<dyn Kv>, jid: JobId, stand: JobStatus) -> Result<OpenJob, 
         }
     }
 
-    *(if holds { &mut open.held } else { &mut open.waiting }) |= untouched;
+    // A minion without a progress row is still in the job's initial state.
+    if starts_queued {
+        open.held |= without_progress;
+    } else {
+        open.waiting |= without_progress;
+    }
     Ok(open)
 }

@@ -1,5 +1,5 @@
-//! The cluster's feature level as the state holds it. A state above this build's level is not
-//! opened.
+//! Reads the cluster's feature level from the tables. Tables with a higher level than this build
+//! supports are not opened.
 
 use crate::error::StoreError;
 use crate::kv::Kv;
@@ -7,7 +7,10 @@ use crate::table::meta;
 use saltern_wire::level::{LEVEL, LEVEL_NOT_BOOTSTRAPPED, Newer};
 use std::sync::Arc;
 
-/// The level at which a state stands; an error if this build does not know it.
+/// Returns the feature level that is stored in `kv`.
+///
+/// Fails with `Newer` if this build does not support the level, and fails if the stored value is
+/// unreadable.
 pub(crate) fn read(kv: &Arc<dyn Kv>) -> Result<u32, StoreError> {
     let number = meta::number(kv, meta::LEVEL)?.unwrap_or(LEVEL_NOT_BOOTSTRAPPED.into());
     let level =
@@ -16,7 +19,8 @@ pub(crate) fn read(kv: &Arc<dyn Kv>) -> Result<u32, StoreError> {
     Ok(level)
 }
 
-/// Refuses a level above this build's.
+/// Fails with `Newer` if `level` is higher than this build supports. `what` names the data that has
+/// this level, for the error message.
 pub(crate) fn require_known(what: &str, level: u32) -> Result<(), StoreError> {
     if level > LEVEL { Err(Newer::level(what, level).into()) } else { Ok(()) }
 }

@@ -1,30 +1,39 @@
-//! Storage: the replicated log of this master, and the truth that applying it makes.
+//! A master's storage: its copy of the replicated log, the tables that result from applying the
+//! log, and their snapshots.
 //!
 //! ```text
-//!                  consensus (Raft glue)    
+//!                  consensus (Raft glue)
 //!          append, read │          │ apply                    create, stream, install
 //!                       ▼          ▼                                    ▼
-//!                   log::Log   state::Tables ─ view (reads)      snapshot::Snapshots
+//!                   log::Log   tables::Tables ─ view (reads)     snapshot::Snapshots
 //!                       │          │
-//!                       │          └─ machine: the only place where truth changes
-//!                       │               └─ table: rows · overlay: changes of one call · index: what is hot, in memory
+//!                       │          └─ machine: the only code that changes the replicated state
+//!                       │               ├─ table: the rows
+//!                       │               ├─ overlay: the changes of one call
+//!                       │               └─ index: frequently used data, in memory
 //!                       └────┬─────┘
-//!                            kv: rocks (the real one) | memory (the simulation)
-//!
-//!   archive: a state as rows, out and in · directory: the three opened together · mark: how far the log had come · sound: corruption seen · check: offline
+//!                            kv: rocks (production) | memory (simulation)
 //! ```
 //!
-//! **Invariants.** [`machine`] is deterministic: equal logs make equal rows, on either engine.
-//! Effects of a call and the position behind them are one batch. The log acknowledges only what is
-//! synced. Everything stored is versioned and has a checksum, of ours or of the engine's blocks;
-//! what cannot be read is noted in [`StoreHealth`] and stops this master instead of being served,
-//! voted on or sent. What this crate cannot see is a data directory that was put back as a whole.
+//! Around these, `dir` opens the log, tables and snapshots together, and `archive` exports and
+//! imports the rows for backups. `mark` records how far the log was synced, `health` records
+//! detected corruption, and `check` verifies a data directory offline.
 //!
-//! **It refuses** to know about tokio, sockets, Raft or the wall clock. Calls block; a caller that
-//! must not block uses a thread of its own.
+//! The state machine is deterministic: equal logs produce equal rows, on either engine. The changes
+//! of one apply call are written in the same batch as the new applied position. The log
+//! acknowledges only entries that are synced to disk.
 //!
-//! **Caveats.** Names behind ordinals are kept for ever (some 60 bytes each). A list of returns is
-//! read in pages, so that a job which changes meanwhile is seen at two points in time.
+//! Everything stored has a version and a checksum, either ours or that of the engine's blocks.
+//! Unreadable data is recorded in [`StoreHealth`] and stops this master, so it is never served,
+//! voted on or replicated. This crate cannot detect that a whole data directory was replaced by an
+//! older copy.
+//!
+//! This crate does not use tokio, sockets, Raft or the wall clock. Its calls block, so a caller
+//! that must not block needs a dedicated thread.
+//!
+//! There are two limitations. The minion id of every ordinal (a minion's dense number) is stored
+//! forever, at about 60 bytes each. A job's returns are read in pages, so a job that changes during
+//! the read is seen at two points in time.
 
 pub mod archive;
 pub mod check;

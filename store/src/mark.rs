@@ -1,27 +1,29 @@
-//! The durable mark: a small file beside the log that says how far the log had come.
+//! The durable mark: a small file next to the log that records how far the log was synced.
 //!
 //! ```text
-//!   <data directory>/mark      slot 0 · 4096 bytes │ slot 1 · 4096 bytes
-//!   a slot                  version 1 · CRC32C 4 · length 2 · record · zeros        (the checksum covers all of it)
+//!   <data directory>/mark   slot 0 (4096 bytes) │ slot 1 (4096 bytes)
+//!   a slot                  version (1 byte) · CRC32C (4) · length (2) · record · zeros
 //! ```
 //!
-//! Each synced group of the log has a number, its generation, stored with it. The mark holds the
-//! generation of a group that was synced before, with the vote and the end of the log at that
-//! point. A log that comes back with a lower generation has lost its end or is an older copy; one
-//! with the same generation must say the same. Without it, such a log would look whole: the engine
-//! takes a cut at the end for a write that was under way, and an old copy is sound in itself.
+//! The log syncs its writes in groups, and stores a rising number, the generation, with each group.
+//! The mark holds the generation of a group that is already synced, together with the vote and the
+//! end of the log at that point. A slot's checksum covers the whole slot.
 //!
-//! **Invariants.** The file has both slots from the beginning and is overwritten in place: a full
-//! disk does not stop it, and no name changes. Writes change slots after each sync, so that a power
-//! loss leaves the other one whole. The file is made, durably, before the log takes its first
-//! entry: a log with content and no mark has lost it.
+//! If the log has a lower generation when it is reopened, it has lost its end or is an older copy.
+//! If it has the same generation, it must match the mark. Without the mark, such a log would look
+//! intact. The storage engine treats a truncated end as an interrupted write, and an old copy is
+//! consistent in itself.
 //!
-//! **It does not see** a log that lost no more than the groups that were synced and not yet marked
-//! when the machine died, and a log and a mark that were set back together: only the other masters
-//! know better then (ADR 0039).
+//! The file has both slots from the start and is overwritten in place. Writing it therefore works
+//! on a full disk and needs no rename. Writes switch to the other slot after each sync, so a power
+//! loss leaves one slot intact. The file is created durably before the log gets its first entry, so
+//! a non-empty log without a mark has lost it.
 //!
-//! **Caveat.** A file system that writes every block to a new place (btrfs, ZFS) needs room even to
-//! overwrite.
+//! The mark cannot detect the loss of groups that were synced but not yet marked when the machine
+//! died. It also cannot detect that the log and the mark were rolled back together. Only the other
+//! masters can notice those cases (ADR 0039).
+//!
+//! On a copy-on-write file system (btrfs, ZFS), even overwriting the file needs free space.
 
 use crate::error::StoreError;
 use crate::frame;
@@ -31,34 +33,35 @@ use saltern_wire::fault_point;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// Its name in the data directory.
+/// The name of the durable mark's file in the data directory.
 pub const FILE: &str = "mark";
-/// Bytes of a slot: one page, so that two slots never share one.
+/// The size of a slot, in bytes. It is one page, so that two slots never share a page.
 pub(crate) const SLOT_BYTES: usize = 4096;
-/// Slots of the file.
+/// The number of slots in the mark file.
 const SLOTS: usize = 2;
-/// Bytes of the file.
+/// The size of the mark file, in bytes.
 pub(crate) const BYTES: usize = SLOT_BYTES * SLOTS;
-/// Bytes before the record: what [`frame::seal`] adds, and the record's length.
+/// The number of bytes before the record in a slot: the header that [`frame::seal`] adds, and the
+/// record's 2-byte length.
 const HEADER_BYTES: usize = 5 + 2;
-/// Longest vote or committed position, in bytes: Raft's have some 50. Both fit a slot with all the
-/// rest.
+/// The maximum size of an encoded vote or committed position, in bytes. Raft's values have about 50
+/// bytes. Two values of this size fit into a slot with the rest of the record.
 pub(crate) const VALUE_BYTES_MAX: usize = 1024;
 
-/// How far the log had come.
+/// The position that the log had reached after one synced group of writes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MarkRow {
-    /// Number of the synced group; 0 before the first.
+    /// The number of the synced group of writes, or 0 before the first group.
     pub(crate) generation: u64,
-    /// The vote, as the caller encoded it.
+    /// Raft's vote, as the log's caller encoded it.
     #[serde(with = "serde_bytes")]
     pub(crate) vote: Option<Vec<u8>>,
-    /// The last entry: its index and the checksum of its row.
+    /// The index of the last log entry and the checksum of its row.
     pub(crate) last: Option<(u64, u32)>,
-    /// Index of the last entry that is purged.
+    /// The index of the last purged log entry.
     pub(crate) purged: Option<u64>,
-    /// The committed position, as the caller encoded it. Not compared: the log's own may be older
-    /// or newer.
+    /// Raft's committed position, as the log's caller encoded it. It is not compared with the log's
+    /// own, which may be older or newer.
     #[serde(with = "serde_bytes")]
     pub(crate) committed: Option<Vec<u8>>,
 }
@@ -68,12 +71,15 @@ impl Encoded for MarkRow {
 }
 
 impl MarkRow {
-    /// Nothing but what an empty log has.
+    /// Returns whether this is the position of a log to which nothing was ever written.
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Checks that a log which stands at `log` is the one that this was written for.
+    /// Checks the log's actual position, `log`, against this record from the durable mark.
+    ///
+    /// Fails with `Corrupt` if the log has an older generation, or if it has the same generation
+    /// but a different vote, last entry or purge position.
     pub(crate) fn check(&self, log: &Self) -> Result<(), StoreError> {
         let corrupt = |cause: String| Err(StoreError::corrupt("the log", cause));
         if log.generation < self.generation {
@@ -103,6 +109,8 @@ impl MarkRow {
         Ok(())
     }
 
+    /// Encodes this record as one checksummed slot, padded with zeros. Fails if the record does not
+    /// fit.
     pub(crate) fn seal(&self) -> Result<Vec<u8>, String> {
         let record = saltern_wire::encode(self);
         let len = u16::try_from(record.len())
@@ -111,6 +119,7 @@ impl MarkRow {
         let len = len.ok_or_else(|| {
             format!("its record has {} bytes, more than a slot takes", record.len())
         })?;
+
         let mut body = Vec::with_capacity(SLOT_BYTES);
         body.extend_from_slice(&len.to_be_bytes());
         body.extend_from_slice(&record);
@@ -118,7 +127,8 @@ impl MarkRow {
         Ok(frame::seal(&body))
     }
 
-    /// The inverse of [`MarkRow::seal`], or what is wrong with the slot.
+    /// Decodes a slot that [`MarkRow::seal`] wrote. Fails with a description if the slot is
+    /// damaged.
     pub(crate) fn open(slot: &[u8]) -> Result<Self, String> {
         if slot.len() != SLOT_BYTES {
             return Err(format!("it has {} bytes, a slot has {SLOT_BYTES}", slot.len()));
@@ -133,27 +143,31 @@ impl MarkRow {
     }
 }
 
-/// The open file.
+/// The open file of the durable mark, which records how far the log was synced.
 pub(crate) struct Mark {
     file: Box<dyn FixedFile>,
     path: PathBuf,
-    /// The slot that is overwritten next: never the one that was synced last.
+    /// The slot that the next write overwrites. It is never the slot that was synced last.
     next: usize,
-    /// Records written since the last sync.
+    /// The number of records written since the last sync.
     unsynced: u32,
 }
 
-/// What a mark file says.
+/// The decoded contents of a mark file.
 #[derive(Debug)]
 pub(crate) struct Found {
-    /// The newest record of the sound slots.
+    /// The newest record among the intact slots.
     pub(crate) row: MarkRow,
-    /// Which slot cannot be read, and why, if one cannot: an interrupted write leaves that.
+    /// The index of a slot that is unreadable, with the reason. An interrupted write leaves such a
+    /// slot.
     pub(crate) torn: Option<(usize, String)>,
+    /// The index of the slot that holds `row`.
     newest: usize,
 }
 
-/// Reads the bytes of a mark file.
+/// Decodes `bytes`, the contents of the mark file at `path`, and picks the newest intact slot.
+///
+/// Fails with `Corrupt` if the file has the wrong size or both slots are unreadable.
 pub(crate) fn read(path: &Path, bytes: &[u8]) -> Result<Found, StoreError> {
     let corrupt =
         |cause: String| StoreError::corrupt(format!("the durable mark {}", path.display()), cause);
@@ -174,24 +188,37 @@ pub(crate) fn read(path: &Path, bytes: &[u8]) -> Result<Found, StoreError> {
 }
 
 impl Mark {
-    /// Opens the mark at `path`; `None` if there is none.
+    /// Opens the mark file at `path`, and returns it with its contents. Returns `None` if the file
+    /// does not exist.
+    ///
+    /// Fails if the file is corrupt, or cannot be read or synced.
     pub(crate) fn open(
         engine: &dyn Engine,
         path: &Path,
     ) -> Result<Option<(Self, Found)>, StoreError> {
         let Some(file) = engine.open_fixed(path)? else { return Ok(None) };
-        let found = read(path, &file.read()?)?;
+        let contents = read(path, &file.read()?)?;
 
-        // The newest slot may be in the page cache only, and the other one is about to be
-        // overwritten.
+        // Sync now, because the newest slot may exist only in the page cache, and the other slot is
+        // about to be overwritten.
         file.sync()?;
-        if let Some((slot, cause)) = &found.torn {
-            tracing::warn!(path = %path.display(), slot, cause, "a slot of the durable mark is unreadable");
+        if let Some((slot, cause)) = &contents.torn {
+            tracing::warn!(
+                path = %path.display(),
+                slot,
+                cause,
+                "a slot of the durable mark is unreadable"
+            );
         }
-        Ok(Some((Self { file, path: path.into(), next: 1 - found.newest, unsynced: 0 }, found)))
+
+        Ok(Some((
+            Self { file, path: path.into(), next: 1 - contents.newest, unsynced: 0 },
+            contents,
+        )))
     }
 
-    /// Makes the mark of an empty log, durably.
+    /// Durably creates the mark file of an empty log, and opens it. Fails if the file cannot be
+    /// written.
     pub(crate) fn create(engine: &dyn Engine, path: &Path) -> Result<Self, StoreError> {
         let slot = MarkRow::default().seal().map_err(|cause| unwritable(path, cause))?;
         engine.replace_file(path, &[slot.as_slice(), &slot].concat())?;
@@ -201,8 +228,10 @@ impl Mark {
         }
     }
 
-    /// Puts `row` into the older slot. It outlives the process at once, and a power loss after
-    /// [`Mark::sync`].
+    /// Writes `row` into the older slot. The record survives a process crash immediately, and a
+    /// power loss only after [`Mark::sync`].
+    ///
+    /// Fails if the record does not fit a slot or the write fails.
     pub(crate) fn write(&mut self, row: &MarkRow) -> Result<(), StoreError> {
         fault_point!("mark.write.before", cause => return Err(unwritable(&self.path, cause)));
         let slot = row.seal().map_err(|cause| unwritable(&self.path, cause))?;
@@ -212,22 +241,26 @@ impl Mark {
         Ok(())
     }
 
-    /// Returns when the newest record is on the disk.
+    /// Flushes the newest record to disk, and switches later writes to the other slot. Does nothing
+    /// if no record was written since the last sync.
+    ///
+    /// Fails if the file cannot be synced.
     pub(crate) fn sync(&mut self) -> Result<(), StoreError> {
         if self.unsynced > 0 {
             self.file.sync()?;
-            (self.next, self.unsynced) = (1 - self.next, 0);
+            self.next = 1 - self.next;
+            self.unsynced = 0;
         }
         Ok(())
     }
 
-    /// How many records were written since the last sync.
+    /// Returns the number of records written since the last sync.
     pub(crate) fn unsynced(&self) -> u32 {
         self.unsynced
     }
 }
 
-/// A log with content whose mark is not there.
+/// Returns the corruption error for a non-empty log whose mark file at `path` is missing.
 pub(crate) fn missing(path: &Path) -> StoreError {
     StoreError::corrupt(
         format!("the durable mark {}", path.display()),
@@ -259,9 +292,9 @@ mod tests {
         assert_eq!(slot.len(), SLOT_BYTES);
         assert_eq!(MarkRow::open(&slot), Ok(row(3)));
         for bit in 0..slot.len() * 8 {
-            let mut bent = slot.clone();
-            bent[bit / 8] ^= 1 << (bit % 8);
-            assert!(MarkRow::open(&bent).is_err(), "bit {bit}");
+            let mut corrupted = slot.clone();
+            corrupted[bit / 8] ^= 1 << (bit % 8);
+            assert!(MarkRow::open(&corrupted).is_err(), "bit {bit}");
         }
     }
 
@@ -287,14 +320,14 @@ mod tests {
         assert!(mark.check(&MarkRow { committed: None, ..row(3) }).is_ok());
         assert!(mark.check(&row(4)).is_ok(), "the log may be ahead");
 
-        for (log, says) in [
+        for (log, expected) in [
             (row(2), "lost its end"),
             (MarkRow { vote: None, ..row(3) }, "vote"),
             (MarkRow { last: Some((30, 8)), ..row(3) }, "last entry"),
             (MarkRow { purged: Some(1), ..row(3) }, "beginning"),
         ] {
-            let refused = mark.check(&log).expect_err(says).to_string();
-            assert!(refused.contains(says), "{refused}");
+            let message = mark.check(&log).expect_err(expected).to_string();
+            assert!(message.contains(expected), "{message}");
         }
     }
 

@@ -1,7 +1,8 @@
-//! Labels and secrets: the commands that change them, and a secret as the truth holds it.
+//! The commands that change minion labels and pillar secrets, and the form in which the replicated
+//! state stores a secret.
 //!
-//! **Invariants.** A value is sealed before it is proposed, so that log, snapshots and backups hold
-//! ciphertext only.
+//! A secret's value is encrypted before it is proposed, so the log, snapshots and backups contain
+//! only ciphertext.
 
 use saltern_wire::MinionId;
 use saltern_wire::codec::Encoded;
@@ -9,51 +10,53 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::pillar::{LabelChange, Readers, SecretRecord};
 use serde::{Deserialize, Serialize};
 
-/// Labels and secrets.
+/// A command that changes minion labels or pillar secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PillarCommand {
-    /// Changes labels of an accepted minion. They end with its key.
+    /// Changes the labels of an accepted minion. The labels are removed together with the minion's
+    /// key.
     Label {
-        /// Which minion.
+        /// The minion whose labels change.
         minion: MinionId,
-        /// What changes.
+        /// The change to make to the labels.
         change: LabelChange,
     },
-    /// Sets a secret. Refused if the value was sealed under a state secret that is no longer in
-    /// force.
+    /// Creates or updates a pillar secret. Refused if the value was encrypted under a state secret
+    /// (the cluster's encryption secret) that has since been replaced.
     SetSecret {
-        /// Its name.
+        /// The secret's name.
         name: String,
-        /// Its value; `None` keeps the one that it has.
+        /// The new encrypted value, or `None` to retain the current value.
         value: Option<SealedValue>,
-        /// Who is given it; `None` keeps them.
+        /// The minions that may read the secret, or `None` to retain the current readers.
         readers: Option<Readers>,
     },
-    /// Forgets a secret.
+    /// Deletes a pillar secret.
     DeleteSecret {
-        /// Its name.
+        /// The secret's name.
         name: String,
     },
 }
 
-/// The value of a secret.
+/// The encrypted value of a pillar secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedValue {
-    /// The number of the state secret that was in force.
+    /// The number of the state secret (the cluster's encryption secret) that was current when the
+    /// value was encrypted.
     pub epoch: u64,
-    /// Names the key that opens it.
+    /// The public key that identifies the key with which the value can be decrypted.
     pub key: PublicKey,
     /// The ciphertext.
     #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
 }
 
-/// A secret of the truth.
+/// A pillar secret as the replicated state stores it, with its value encrypted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedSecret {
-    /// What admins may read of it.
+    /// The secret's metadata, which admins may read.
     pub record: SecretRecord,
-    /// Its value.
+    /// The secret's encrypted value.
     pub value: SealedValue,
 }
 

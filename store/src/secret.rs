@@ -1,34 +1,41 @@
-//! The log's commitment to the next state secret.
+//! The log's commitment to the next state secret, the cluster-wide secret that encrypts sensitive
+//! replicated data.
 //!
-//! A master that draws a state secret signs the secret's check with its identity key, and the log
-//! holds both before the secret goes to any other master. The signature matters because the sender
-//! of an entry cannot be trusted: a removed master may still be the Raft leader, and can then write
-//! any master's id on an entry. It cannot sign for a master that the master list lists (ADR 53).
+//! The master that generates ("draws") a new secret also makes its check, a ciphertext that only
+//! this secret decrypts. It signs the check with its identity key. The log stores the check and the
+//! signature before the secret is sent to any other master.
+//!
+//! The signature is needed because the sender of an entry cannot be trusted. A removed master may
+//! still be the Raft leader, and can then put any master's id on an entry. It cannot forge the
+//! signature of a master in the master list (ADR 53).
 
 use saltern_wire::MasterId;
 use saltern_wire::crypto::{Identity, Signature};
 use saltern_wire::master::MasterList;
 use serde::{Deserialize, Serialize};
 
-/// The kind of statement that the drawing master signs.
+/// The context string that separates the signature on a drawn secret from all other signatures.
 const CONTEXT: &str = "saltern drawn state secret";
 
-/// A state secret that was drawn and is not in force yet. It does not contain the secret.
+/// A signed commitment to a new state secret that has been generated but is not active yet. It does
+/// not contain the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrawnSecret {
-    /// The number that the secret is to have.
+    /// The number that the new secret will have.
     pub epoch: u64,
-    /// A ciphertext that this secret opens, and no other one.
+    /// A ciphertext that only the new secret can decrypt.
     #[serde(with = "serde_bytes")]
     pub secret_check: Vec<u8>,
-    /// The master that drew the secret.
+    /// The master that generated the secret.
     pub drawer: MasterId,
-    /// The drawer's signature over the number, the check and the version of the master list.
+    /// The drawer's signature over the epoch, the check, and the cluster id, generation and
+    /// version of the master list.
     pub signature: Signature,
 }
 
 impl DrawnSecret {
-    /// Signs the check of a secret that `drawer` drew for the masters of `master_list`.
+    /// Creates the commitment to a secret that the master `drawer` generated for the masters in
+    /// `master_list`. `identity` is the drawer's signing key.
     pub fn new(
         epoch: u64,
         secret_check: Vec<u8>,
@@ -40,7 +47,8 @@ impl DrawnSecret {
         Self { epoch, secret_check, drawer, signature }
     }
 
-    /// Checks that a master of `master_list` drew the secret for exactly that master list.
+    /// Returns whether a master in `master_list` signed this commitment for exactly that master
+    /// list.
     pub fn is_signed_for(&self, master_list: &MasterList) -> bool {
         let Some(drawer) = master_list.master(self.drawer) else { return false };
         let statement = statement(self.epoch, &self.secret_check, master_list);
@@ -48,6 +56,8 @@ impl DrawnSecret {
     }
 }
 
+/// Returns the bytes that the drawing master signs. They bind the secret's epoch and check to one
+/// version of the master list.
 fn statement(epoch: u64, secret_check: &[u8], master_list: &MasterList) -> Vec<u8> {
     let numbers = [master_list.generation, master_list.version, epoch].map(u64::to_be_bytes);
     [master_list.cluster.as_bytes().as_slice(), numbers.as_flattened(), secret_check].concat()

@@ -1,25 +1,26 @@
-//! A limit that many clients share: each must leave at least as many places free as it holds.
+//! A limit on slots that many clients share fairly. A client may take another slot only while it
+//! holds fewer slots than are still free.
 //!
-//! One client alone gets half of the places, two that take all they can a third each, and so on:
-//! there always is one left for a new client. (In switches this is known as dynamic thresholds:
-//! Choudhury and Hahne, 1998.)
+//! A single client can thus get half of the slots, two competing clients a third each, and so on. A
+//! slot remains for a new client. Network switches use the same rule under the name "dynamic
+//! thresholds" (Choudhury and Hahne, 1998).
 
 use std::collections::BTreeMap;
 
-/// How many places of one limit are taken, and by whom. Places without an owner count in the sum
-/// only.
+/// The usage of a fairly shared limit: the number of slots taken, in total and by each owner of
+/// type `K`. Slots without an owner count only towards the total.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shares<K> {
     taken: u32,
     by: BTreeMap<K, u32>,
 }
 
-/// Why there is no place.
+/// The reason why a fairly shared limit has no slot for a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Full {
-    /// All are taken.
+    /// All slots are taken.
     All,
-    /// The asker has so many, and no more than that are left.
+    /// The client already holds this many slots, which is at least as many as are still free.
     Own(u32),
 }
 
@@ -30,38 +31,40 @@ impl<K> Default for Shares<K> {
 }
 
 impl<K: Ord + Clone> Shares<K> {
-    /// How many places are taken.
+    /// Returns the total number of slots that are taken.
     pub(crate) fn taken(&self) -> u32 {
         self.taken
     }
 
-    /// Whether one of `max` places is left for `whose`. A request without an owner may take the
-    /// last one, too.
-    pub(crate) fn check(&self, whose: Option<&K>, max: u32) -> Result<(), Full> {
+    /// Checks whether `owner` may take one more of the `max` slots. A request without an owner may
+    /// take even the last slot.
+    ///
+    /// Fails if all slots are taken, or if `owner` already holds at least as many as are free.
+    pub(crate) fn check(&self, owner: Option<&K>, max: u32) -> Result<(), Full> {
         let free = max.saturating_sub(self.taken);
         if free == 0 {
             return Err(Full::All);
         }
-        let own = whose.and_then(|whose| self.by.get(whose)).copied().unwrap_or(0);
-        if own < free { Ok(()) } else { Err(Full::Own(own)) }
+        let held = owner.and_then(|owner| self.by.get(owner)).copied().unwrap_or(0);
+        if held < free { Ok(()) } else { Err(Full::Own(held)) }
     }
 
-    /// Notes that `whose` has one more.
-    pub(crate) fn take(&mut self, whose: Option<&K>) {
+    /// Counts one more slot as taken by `owner`, without checking the limit.
+    pub(crate) fn take(&mut self, owner: Option<&K>) {
         self.taken += 1;
-        if let Some(whose) = whose {
-            *self.by.entry(whose.clone()).or_default() += 1;
+        if let Some(owner) = owner {
+            *self.by.entry(owner.clone()).or_default() += 1;
         }
     }
 
-    /// Notes that `whose` has one less.
-    pub(crate) fn give_back(&mut self, whose: Option<&K>) {
+    /// Counts one slot of `owner` as free again.
+    pub(crate) fn give_back(&mut self, owner: Option<&K>) {
         self.taken = self.taken.saturating_sub(1);
-        let Some(whose) = whose else { return };
-        if let Some(own) = self.by.get_mut(whose) {
-            *own -= 1;
-            if *own == 0 {
-                self.by.remove(whose);
+        let Some(owner) = owner else { return };
+        if let Some(held) = self.by.get_mut(owner) {
+            *held -= 1;
+            if *held == 0 {
+                self.by.remove(owner);
             }
         }
     }
@@ -74,16 +77,16 @@ mod tests {
     #[test]
     fn a_greedy_client_leaves_places_for_the_others() {
         let mut shares = Shares::default();
-        let mut fill = |whose: Option<&'static str>| {
+        let mut fill = |owner: Option<&'static str>| {
             let mut got = 0;
-            while shares.check(whose.as_ref(), 60).is_ok() {
-                shares.take(whose.as_ref());
+            while shares.check(owner.as_ref(), 60).is_ok() {
+                shares.take(owner.as_ref());
                 got += 1;
             }
             got
         };
 
-        assert_eq!(["a", "b", "a", "c"].map(|whose| fill(Some(whose))), [30, 15, 0, 8]);
+        assert_eq!(["a", "b", "a", "c"].map(|owner| fill(Some(owner))), [30, 15, 0, 8]);
         assert_eq!(fill(None), 7, "a request without an owner is not held back");
         assert_eq!(shares.check(Some(&"d"), 60), Err(Full::All));
 

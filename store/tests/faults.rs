@@ -1,6 +1,7 @@
-//! Fault points of the store: what a write that fails at each of them leaves behind.
+//! Tests of what the store leaves behind when a write fails at each of its fault points.
 //!
-//! A binary of its own: armed faults belong to the whole process, and no other test may meet them.
+//! This is a separate test binary, because armed faults apply to the whole process and would
+//! disturb other tests.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on should say where")]
 
@@ -20,17 +21,19 @@ use std::path::Path;
 use std::sync::mpsc::channel;
 use world::{Bench, World, digest};
 
-/// One test at a time: the table of armed faults is the process's.
+/// A lock that lets only one test run at a time, because armed faults apply to the whole process.
 static ALONE: Mutex<()> = Mutex::new(());
 
+/// Arms only the faults in `spec`, and returns a guard that keeps other tests from running.
+/// `point=error@2` fails the second call of `point`.
 fn armed(spec: &str) -> MutexGuard<'static, ()> {
-    let alone = ALONE.lock();
+    let guard = ALONE.lock();
     fault::clear();
     fault::arm(fault::parse(spec).unwrap());
-    alone
+    guard
 }
 
-/// Appends and says how it went.
+/// Appends entries to `log`, and waits for the result.
 fn append(log: &Log<Entry>, new: Vec<Entry>) -> Result<(), String> {
     let (sender, outcome) = channel();
     log.append(new, Box::new(move |result| sender.send(result).unwrap()));
@@ -40,7 +43,7 @@ fn append(log: &Log<Entry>, new: Vec<Entry>) -> Result<(), String> {
 #[test]
 fn a_group_that_fails_is_not_acknowledged() {
     for point in ["log.append.before", "log.sync.before"] {
-        let _alone = armed(&format!("{point}=error@2"));
+        let _guard = armed(&format!("{point}=error@2"));
         let disk = MemoryEngine::new();
         let dir = Path::new("m/log");
         let log = Log::<Entry>::open(&disk, dir, FlushBy::Caller, StoreHealth::new()).unwrap();
@@ -56,62 +59,67 @@ fn a_group_that_fails_is_not_acknowledged() {
 
 #[test]
 fn a_snapshot_that_gets_no_name_leaves_the_one_before_it() {
-    let _alone = armed("snapshot.rename.before=error@2");
-    for bench in Bench::both() {
+    let _guard = armed("snapshot.rename.before=error@2");
+    for storage in Bench::both() {
         fault::arm(fault::parse("snapshot.rename.before=error@2").unwrap());
-        let mut world = World::new(&bench);
+        let mut replica = World::new(&storage);
         let open = || {
-            Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new())
+            Snapshots::open(storage.engine.clone(), &storage.dir("snapshots"), StoreHealth::new())
                 .unwrap()
         };
         let snapshots = open();
-        world.enrol(&["a"]);
-        let first = snapshots.create(&world.state).unwrap();
-        world.run(Command::Tick).unwrap();
-        let refused = snapshots.create(&world.state).unwrap_err();
+        replica.enrol(&["a"]);
+        let first = snapshots.create(&replica.state).unwrap();
+
+        replica.run(Command::Tick).unwrap();
+        let refused = snapshots.create(&replica.state).unwrap_err();
         assert!(matches!(refused, StoreError::Engine { .. }), "{refused}");
-        assert_eq!(snapshots.current(), Some(first.clone()), "{}", bench.name);
-        assert_eq!(open().current(), Some(first), "{}", bench.name);
+
+        assert_eq!(snapshots.current(), Some(first.clone()), "{}", storage.name);
+        assert_eq!(open().current(), Some(first), "{}", storage.name);
         assert_eq!(
-            open().create(&world.state).unwrap().manifest.applied,
-            world.state.applied_index()
+            open().create(&replica.state).unwrap().manifest.applied,
+            replica.state.applied_index()
         );
     }
 }
 
 #[test]
 fn an_install_that_fails_leaves_the_old_state_and_can_be_repeated() {
-    let _alone = armed("snapshot.install.before=error");
-    for bench in Bench::both() {
+    let _guard = armed("snapshot.install.before=error");
+    for storage in Bench::both() {
         fault::arm(fault::parse("snapshot.install.before=error").unwrap());
-        let mut world = World::new(&bench);
+        let mut replica = World::new(&storage);
         let snapshots =
-            Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new())
+            Snapshots::open(storage.engine.clone(), &storage.dir("snapshots"), StoreHealth::new())
                 .unwrap();
-        world.enrol(&["a"]);
-        let made = snapshots.create(&world.state).unwrap();
-        let then = digest(&world.state);
-        world.enrol(&["b"]);
-        let now = digest(&world.state);
-        assert!(snapshots.install(&world.state, &made).is_err());
-        assert_eq!(digest(&world.state), now, "{}", bench.name);
+        replica.enrol(&["a"]);
+        let snapshot = snapshots.create(&replica.state).unwrap();
+        let snapshot_digest = digest(&replica.state);
+        replica.enrol(&["b"]);
+        let current_digest = digest(&replica.state);
 
-        snapshots.install(&world.state, &made).unwrap();
-        assert_eq!(digest(&world.state), then, "{}", bench.name);
+        assert!(snapshots.install(&replica.state, &snapshot).is_err());
+        assert_eq!(digest(&replica.state), current_digest, "{}", storage.name);
+
+        snapshots.install(&replica.state, &snapshot).unwrap();
+        assert_eq!(digest(&replica.state), snapshot_digest, "{}", storage.name);
     }
 }
 
-/// Votes and entries are refused after a failed mark as after a failed log: the disk can no longer
-/// be trusted.
+/// Checks that the log refuses votes and entries after it failed to write its mark (the record of
+/// how far the log is durable). As after a failed append, the disk can no longer be trusted.
 #[test]
 fn a_mark_that_cannot_be_written_ends_the_log() {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
-        let _alone = armed("mark.write.before=error@2");
-        let bench = Bench::rocks();
+        let _guard = armed("mark.write.before=error@2");
+        let storage = Bench::rocks();
         let health = StoreHealth::new();
         let log =
-            Log::<Entry>::open(bench.engine.as_ref(), &bench.dir("log"), flush, health.clone())
+            Log::<Entry>::open(storage.engine.as_ref(), &storage.dir("log"), flush, health.clone())
                 .unwrap();
+
+        // Writing the mark fails after the second append has been acknowledged.
         append(&log, vec![entry(1)]).unwrap();
         append(&log, vec![entry(2)]).expect("a group is answered before it is marked");
         append(&log, vec![entry(3)]).expect_err("the next group is refused");
@@ -126,10 +134,15 @@ fn a_mark_that_cannot_be_written_ends_the_log() {
         );
         assert!(refused.recv().unwrap(), "no vote");
 
+        // The acknowledged entries are still there after a restart.
         drop(log);
-        let reopened =
-            Log::<Entry>::open(bench.engine.as_ref(), &bench.dir("log"), flush, StoreHealth::new())
-                .unwrap();
+        let reopened = Log::<Entry>::open(
+            storage.engine.as_ref(),
+            &storage.dir("log"),
+            flush,
+            StoreHealth::new(),
+        )
+        .unwrap();
         let found = reopened.read(.., None).unwrap();
         assert!(found.len() >= 2, "what was acknowledged is there: {found:?}");
     }
@@ -138,16 +151,17 @@ fn a_mark_that_cannot_be_written_ends_the_log() {
 #[test]
 fn a_thread_whose_write_fails_tells_every_caller_and_ends() {
     for point in ["log.append.before", "log.sync.before"] {
-        let _alone = armed(&format!("{point}=error@2"));
-        let bench = Bench::rocks();
+        let _guard = armed(&format!("{point}=error@2"));
+        let storage = Bench::rocks();
         let health = StoreHealth::new();
         let log = Log::<Entry>::open(
-            bench.engine.as_ref(),
-            &bench.dir("log"),
+            storage.engine.as_ref(),
+            &storage.dir("log"),
             FlushBy::Thread,
             health.clone(),
         )
         .unwrap();
+
         append(&log, entries(1..=3)).unwrap();
         assert!(append(&log, vec![entry(4)]).unwrap_err().contains(point));
         assert!(append(&log, vec![entry(5)]).unwrap_err().contains("restart this master"));
@@ -155,8 +169,8 @@ fn a_thread_whose_write_fails_tells_every_caller_and_ends() {
         drop(log);
 
         let log = Log::<Entry>::open(
-            bench.engine.as_ref(),
-            &bench.dir("log"),
+            storage.engine.as_ref(),
+            &storage.dir("log"),
             FlushBy::Thread,
             StoreHealth::new(),
         )

@@ -1,18 +1,18 @@
-//! The one rule for links in a directory of the host that is read as a tree.
+//! Restricts where symlinks may lead when a directory of the host is read as a file tree.
 //!
-//! The reader of a tree can usually read more than its author, who can put a link anywhere in it.
-//! So **a link may lead only into the directories that were named**: those of the tree, and the
-//! link targets that an option or a setting adds. What is left out of a directory (`.git` and
-//! ignored paths) does not count as named.
+//! The process that reads a tree can usually read more than the tree's author, who can put a link
+//! anywhere in it. So **a link may lead only into directories that the operator has named**. These
+//! are the directories of the tree, and the link targets that an option or a setting adds. `.git`
+//! and ignored paths do not count as named.
 //!
-//! A named path may itself pass through links, and those can come with a commit too. Inside a git
-//! checkout or another named directory such a link must stay there. Elsewhere, a link of root or of
-//! the reader may lead anywhere, and a link of another user must stay below the directory that
-//! holds it.
+//! A named path may itself pass through links, and a commit can change those too. Inside a git
+//! checkout or another named directory, such a link must stay within that directory. Elsewhere, a
+//! link that root or the reading user owns may lead anywhere, and any other link must stay below
+//! the directory that contains it.
 //!
-//! **Invariant.** A path is first resolved to its real path and judged. That real path is then
-//! opened name by name without following links, so a link that is swapped in meanwhile makes the
-//! read fail instead of redirecting it.
+//! **Invariant.** A path is first resolved to its real path and checked. That real path is then
+//! opened component by component without following links. A link that is swapped in meanwhile
+//! therefore makes the read fail instead of redirecting it.
 
 use rustix::fs::{Dir, Mode, OFlags};
 use saltern_wire::target::Glob;
@@ -25,10 +25,10 @@ use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
-/// Most links along one path, as on Linux.
+/// The maximum number of symlinks that are followed in one path, as on Linux.
 pub(crate) const LINKS_MAX: usize = 40;
 
-/// Where the links of a directory may lead, apart from the directory itself.
+/// The locations outside a directory to which its symlinks may lead.
 #[derive(Debug, Clone, Default)]
 pub struct Links {
     /// All directories of the same tree.
@@ -39,23 +39,24 @@ pub struct Links {
     pub option: &'static str,
 }
 
-/// A named directory, or a named file, through which nothing outside the boundary can be opened.
+/// A directory or file that the operator has named. Paths are opened through it so that symlinks
+/// cannot escape to locations that are not allowed.
 pub struct Boundary<'a> {
     root: PathBuf,
     links: &'a Links,
     ignored: Vec<Glob>,
-    /// The real paths of `links.roots` and `links.targets`. Most trees never need them.
+    /// The real paths of `links.roots`, resolved on first use because most trees never need them.
     real_roots: OnceCell<Vec<PathBuf>>,
+    /// The real paths of `links.targets`, resolved on first use.
     real_targets: OnceCell<Vec<PathBuf>>,
 }
 
 impl<'a> Boundary<'a> {
-    /// Resolves `named`. `ignored` are globs of the paths that are left out of the tree.
+    /// Creates the boundary around the path `named`. `ignored` lists globs of the paths that are
+    /// left out of the tree.
     ///
-    /// # Errors
-    ///
-    /// Those of the system, or one of the kind `Other` if a link on the way to `named` breaks the
-    /// rule.
+    /// Fails with the operating system's error if `named` cannot be resolved, or with the kind
+    /// `Other` if a symlink on the way leads to a location that is not allowed.
     pub fn new(named: &Path, links: &'a Links, ignored: &[String]) -> io::Result<Self> {
         let mut boundary = Self {
             root: PathBuf::new(),
@@ -69,13 +70,11 @@ impl<'a> Boundary<'a> {
         Ok(boundary)
     }
 
-    /// Returns the real path of `path`, which is relative to the named directory. The empty path is
-    /// the directory itself.
+    /// Returns the real path of `path`, which is relative to the boundary's root. The empty path is
+    /// the root itself.
     ///
-    /// # Errors
-    ///
-    /// Those of the system, such as `NotFound` for a dangling link, or one of the kind `Other` if a
-    /// link breaks the rule.
+    /// Fails with the operating system's error, such as `NotFound` for a dangling link, or with the
+    /// kind `Other` if a symlink leads to a location that is not allowed.
     pub fn resolve(&self, path: impl AsRef<Path>) -> io::Result<PathBuf> {
         let path = path.as_ref();
         let direct: PathBuf = self.root.join(path).components().collect();
@@ -115,11 +114,13 @@ impl<'a> Boundary<'a> {
         Ok(names)
     }
 
-    /// Whether `path`, relative to the named directory, matches an ignored glob.
+    /// Returns whether `path`, which is relative to the boundary's root, matches an ignored glob.
     pub(crate) fn ignores(&self, path: &str) -> bool {
         self.ignored.iter().any(|glob| glob.matches(path))
     }
 
+    /// Returns whether a symlink may lead to the real path `real`. It must be a published path of
+    /// the tree, or lie in an allowed link target.
     fn allows(&self, real: &Path) -> bool {
         let is_published = |root: &PathBuf| {
             let Ok(inside) = real.strip_prefix(root) else { return false };
@@ -133,13 +134,16 @@ impl<'a> Boundary<'a> {
             || self.is_in_target(real)
     }
 
+    /// Returns whether the real path `real` lies in a link target that the operator has allowed,
+    /// and not in a `.git` there.
     fn is_in_target(&self, real: &Path) -> bool {
         let targets =
             self.real_targets.get_or_init(|| self.resolve_all(&self.links.targets, &|_| false));
         targets.iter().any(|target| real.strip_prefix(target).is_ok_and(|inside| !has_git(inside)))
     }
 
-    /// Leaves out the paths that are absent or break the rule: no link may lead there.
+    /// Returns the real paths of `named`. Paths that do not exist or that pass through a forbidden
+    /// symlink are left out, so that no link may lead there.
     fn resolve_all(&self, named: &[PathBuf], is_allowed: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
         named
             .iter()
@@ -148,11 +152,12 @@ impl<'a> Boundary<'a> {
     }
 }
 
-/// The resolution of a path that an operator has named, which judges each link on its way.
+/// A resolver for a path that an operator has named. It checks each symlink on the way.
 struct NamedPath<'a> {
     links: &'a Links,
-    /// Whether any link may lead to this real path.
+    /// A predicate for the real paths to which any symlink may lead.
     is_allowed: &'a dyn Fn(&Path) -> bool,
+    /// The number of symlinks followed so far.
     followed: usize,
 }
 
@@ -186,8 +191,9 @@ impl<'a> NamedPath<'a> {
         Ok(real)
     }
 
-    /// Returns the real target of `link`, which lies in the directory `holder`.
-    fn follow(&mut self, holder: &Path, link: &Path) -> io::Result<PathBuf> {
+    /// Returns the real target of `link`, which lies in the directory `parent`. Fails if the link
+    /// may not lead there.
+    fn follow(&mut self, parent: &Path, link: &Path) -> io::Result<PathBuf> {
         self.followed += 1;
         if self.followed > LINKS_MAX {
             return Err(rustix::io::Errno::LOOP.into());
@@ -196,40 +202,45 @@ impl<'a> NamedPath<'a> {
         // Owner and target come from one descriptor, so that they belong to the same link.
         let opened = open_without_links(link, OFlags::PATH)?;
         let owner = opened.metadata()?.uid();
-        let written = rustix::fs::readlinkat(&opened, "", Vec::new())?;
-        let written = OsString::from_vec(written.into_bytes());
-        let target = self.walk(holder.into(), Path::new(&written))?;
+        let link_text = rustix::fs::readlinkat(&opened, "", Vec::new())?;
+        let link_text = OsString::from_vec(link_text.into_bytes());
+        let target = self.walk(parent.into(), Path::new(&link_text))?;
 
-        if self.may_lead(holder, owner, &target) || (self.is_allowed)(&target) {
+        if self.may_lead(parent, owner, &target) || (self.is_allowed)(&target) {
             Ok(target)
         } else {
             Err(leads_outside(link, &target, self.links))
         }
     }
 
-    /// Whether a link of the user `owner` in the directory `holder` may lead to `target`.
-    fn may_lead(&self, holder: &Path, owner: u32, target: &Path) -> bool {
+    /// Returns whether a symlink in the directory `parent`, owned by the user id `owner`, may lead
+    /// to `target`.
+    fn may_lead(&self, parent: &Path, owner: u32, target: &Path) -> bool {
         let stays_in =
             |directory: &Path| target.strip_prefix(directory).is_ok_and(|inside| !has_git(inside));
 
+        // A link inside a named directory must stay inside it.
         let named = self
             .links
             .roots
             .iter()
             .chain(&self.links.targets)
             .filter_map(|path| path.canonicalize().ok());
-        if !named.filter(|named| holder.starts_with(named)).all(|named| stays_in(&named)) {
+        if !named.filter(|named| parent.starts_with(named)).all(|named| stays_in(&named)) {
             return false;
         }
 
-        match holder.ancestors().find(|above| above.join(".git").exists()) {
+        // A link in a git checkout must stay in the checkout. Elsewhere, links of root and of this
+        // user are trusted.
+        match parent.ancestors().find(|above| above.join(".git").exists()) {
             Some(checkout) => stays_in(checkout),
-            None => owner == 0 || owner == rustix::process::geteuid().as_raw() || stays_in(holder),
+            None => owner == 0 || owner == rustix::process::geteuid().as_raw() || stays_in(parent),
         }
     }
 }
 
-/// Opens the real path `real` for reading, and fails if any of its names is a link by now.
+/// Opens the already resolved path `real` for reading. Fails if any of its components has become a
+/// symlink.
 pub(crate) fn open_real(real: &Path) -> io::Result<File> {
     open_without_links(real, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY)
 }
@@ -244,18 +255,20 @@ pub(crate) fn open_in(directory: impl AsFd, name: &Path, flags: OFlags) -> io::R
     )?)
 }
 
+/// Opens the absolute path `real` one component at a time, without following any symlink.
 fn open_without_links(real: &Path, flags: OFlags) -> io::Result<File> {
-    let passing = OFlags::PATH | OFlags::DIRECTORY;
-    let mut directory = open_in(rustix::fs::CWD, Path::new("/"), passing)?;
+    let parent_flags = OFlags::PATH | OFlags::DIRECTORY;
+    let mut directory = open_in(rustix::fs::CWD, Path::new("/"), parent_flags)?;
     for name in real.parent().into_iter().flat_map(Path::iter).skip(1) {
-        directory = open_in(&directory, Path::new(name), passing)?;
+        directory = open_in(&directory, Path::new(name), parent_flags)?;
     }
 
     let name = real.file_name().map_or(Path::new("."), Path::new);
     Ok(open_in(&directory, name, flags)?.into())
 }
 
-/// Whether `path` passes through a `.git`, which may hold the credentials of a checkout.
+/// Returns whether `path` passes through a `.git` directory, which may contain the credentials of a
+/// checkout.
 fn has_git(path: &Path) -> bool {
     path.iter().any(|name| name.eq_ignore_ascii_case(".git"))
 }

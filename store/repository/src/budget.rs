@@ -1,9 +1,9 @@
 //! The budget of one walk through a commit, a revision or a directory of the host.
 //!
-//! A few small objects can describe billions of paths, so the size of the input says nothing about
-//! the cost of a walk. A walk therefore charges everything that it reads, keeps or looks up to one
-//! [`Budget`], and is refused when that is spent. The limits keep one walk near 100 MiB of memory
-//! (ADR 50).
+//! A few small git objects can describe billions of paths, so the size of the input does not bound
+//! the cost of a walk. A walk therefore charges everything that it reads, stores or looks up to one
+//! [`Budget`], and fails when that runs out. The limits keep one walk near 100 MiB of memory (ADR
+//! 50).
 
 use crate::engine::{Repository, RepositoryError};
 use saltern_wire::files::{FormatError, Modes, ObjectId, ObjectKind, Tree};
@@ -14,29 +14,31 @@ use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// Most bytes that the paths of a tree have together. A listing keeps all of them in memory.
+/// The maximum total length of all paths in a tree, in bytes. A listing keeps all of them in
+/// memory.
 pub const TREE_PATHS_BYTES_MAX: usize = 8 << 20;
 
-/// Most bytes of directories and links that a walk reads. The directories of the largest tree have
-/// 14 MB.
+/// The maximum number of bytes of directory and symlink objects that one walk reads. The
+/// directories of the largest allowed tree take 14 MB.
 const READ_BYTES_MAX: usize = 16 << 20;
 
-/// Most steps of a walk. A step is one name that is looked at, also in the target of a link, or one
-/// object that is read.
+/// The maximum number of steps in one walk. A step is examining one name (also within a symlink's
+/// target) or reading one object.
 const STEPS_MAX: usize = 2_000_000;
 
-/// The deadline of a walk. Steps alone do not bound its time, because git may have to apply a long
-/// chain of deltas for each read.
+/// The time limit of one walk. Steps alone do not bound the time, because git may have to apply a
+/// long chain of deltas for each read.
 const WALK_WITHIN: Duration = Duration::from_secs(300);
 
-/// Most entries of one directory: all files and all directories of a tree.
+/// The maximum number of entries in one directory. It is the sum of a tree's limits for files and
+/// for directories.
 const ENTRIES_MAX: usize = 2 * TREE_FILES_MAX;
 
-/// Longest list of modes, in bytes. Each line has up to four digits, a blank and a line break
-/// beside its path.
+/// The maximum size of a tree's list of file modes, in bytes. Besides its path, each line has up to
+/// four digits, a space and a line break.
 const MODES_BYTES_MAX: usize = TREE_PATHS_BYTES_MAX + 6 * TREE_FILES_MAX;
 
-/// What one walk has spent so far.
+/// The resources that one walk through a file tree has used so far.
 #[derive(Default)]
 pub(crate) struct Budget {
     files: usize,
@@ -60,11 +62,12 @@ impl Budget {
         Self::with_deadline(WALK_WITHIN)
     }
 
-    fn with_deadline(within: Duration) -> Result<Self, RepositoryError> {
-        Ok(Self { deadline: Some(Deadline::after(within)?), ..Self::default() })
+    fn with_deadline(timeout: Duration) -> Result<Self, RepositoryError> {
+        Ok(Self { deadline: Some(Deadline::after(timeout)?), ..Self::default() })
     }
 
-    /// Charges one step, and checks the deadline.
+    /// Charges one step. Fails with `Refused` if the walk has too many steps or is past its
+    /// deadline.
     pub(crate) fn step(&mut self) -> Result<(), RepositoryError> {
         self.steps += 1;
         if self.steps > STEPS_MAX {
@@ -83,15 +86,16 @@ impl Budget {
         }
     }
 
-    /// Charges the file or directory at `path`.
+    /// Charges the file or directory at `path`. Fails with `Refused` if the path or the whole tree
+    /// exceeds a limit.
     pub(crate) fn count(&mut self, path: &str, is_dir: bool) -> Result<(), RepositoryError> {
         self.step()?;
 
-        let (count, what) =
+        let (count, kind_name) =
             if is_dir { (&mut self.dirs, "directories") } else { (&mut self.files, "files") };
         *count += 1;
         if *count > TREE_FILES_MAX {
-            return too_many(what);
+            return too_many(kind_name);
         }
 
         if path.len() > PATH_BYTES_MAX || path.matches('/').count() >= TREE_DEPTH_MAX {
@@ -113,7 +117,8 @@ impl Budget {
         Ok(())
     }
 
-    /// Charges the `size` bytes of content of the file at `path`.
+    /// Charges the `size` bytes of the file at `path`. Fails with `Refused` if the file or the
+    /// whole tree is too large.
     pub(crate) fn add_bytes(&mut self, path: &str, size: u64) -> Result<(), RepositoryError> {
         self.content_bytes = self.content_bytes.saturating_add(size);
         let excess = if size > FILE_BYTES_MAX {
@@ -162,7 +167,8 @@ impl Budget {
     }
 }
 
-/// Reads the list of modes `id`, unless it is longer than that of any tree.
+/// Reads the blob `id` as a list of file modes. Fails with `Refused` if it is longer than any
+/// allowed tree needs.
 pub(crate) fn read_modes(
     repository: &dyn Repository,
     id: ObjectId,
@@ -192,8 +198,8 @@ pub(crate) fn read_as(
     }
 }
 
-/// Whether a tree object has more than [`ENTRIES_MAX`] entries. Each ends with a zero byte and an
-/// id.
+/// Returns whether the raw tree object `content` has more than [`ENTRIES_MAX`] entries. Each entry
+/// ends with a zero byte and an object id.
 fn has_too_many_entries(mut content: &[u8]) -> bool {
     for _ in 0..ENTRIES_MAX {
         let Some(zero) = content.iter().position(|byte| *byte == 0) else { return false };
@@ -213,8 +219,8 @@ fn refuse<T>(reason: String) -> Result<T, RepositoryError> {
     Err(RepositoryError::Refused(reason))
 }
 
-/// A timer for code that has no clock: a thread that ends when the time is up or the deadline is
-/// dropped.
+/// A timer that needs no clock. It is a thread that exits when the timeout has passed or this value
+/// is dropped.
 struct Deadline {
     within: Duration,
     timer: JoinHandle<()>,
@@ -224,12 +230,12 @@ struct Deadline {
 impl Deadline {
     const STACK_BYTES: usize = 128 * 1024;
 
-    fn after(within: Duration) -> std::io::Result<Self> {
+    fn after(timeout: Duration) -> std::io::Result<Self> {
         let (cancel, cancelled) = mpsc::channel();
         let builder =
             thread::Builder::new().name("walk-deadline".into()).stack_size(Self::STACK_BYTES);
-        let timer = builder.spawn(move || _ = cancelled.recv_timeout(within))?;
-        Ok(Self { within, timer, _cancel: cancel })
+        let timer = builder.spawn(move || _ = cancelled.recv_timeout(timeout))?;
+        Ok(Self { within: timeout, timer, _cancel: cancel })
     }
 
     fn has_passed(&self) -> bool {
@@ -242,6 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "the deadline runs on real time")]
     fn a_slow_walk_is_refused_at_its_deadline() {
         let mut budget = Budget::with_deadline(Duration::from_millis(5)).expect("a timer");
 

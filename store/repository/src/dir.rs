@@ -1,13 +1,13 @@
 //! Reads a directory of the host into git objects, without git.
 //!
 //! ```text
-//!   Directory::scan ─▶ Scan ── hash ─▶ Hashed ── write_objects ─▶ a stream for Repository::write
-//!                   metadata        ids                        what the repository lacks
+//!   Directory::scan ─▶ Scan ── hash ─▶ Hashed ── write_objects ─▶ input of Repository::write
+//!                   metadata           ids                        the missing objects
 //! ```
 //!
-//! As Salt's `roots` does, it takes ignored files, nested clones and empty directories. It follows
-//! links as far as [`crate::boundary`] allows. It leaves out `.git`, and with a note dangling
-//! links, sockets, pipes and devices.
+//! Like Salt's `roots` backend, this includes files that git would ignore, nested clones and empty
+//! directories. Symlinks are followed as far as [`crate::boundary`] allows. `.git` is left out
+//! silently. Dangling links, sockets, pipes and devices are left out with a note.
 
 use crate::boundary::{Boundary, Links, open_in, open_real};
 use crate::budget::Budget;
@@ -25,36 +25,38 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A directory to read.
+/// A directory of the host that is read as a file tree.
 #[derive(Debug, Clone, Default)]
 pub struct Directory {
-    /// Where it is.
+    /// The directory's path.
     pub path: PathBuf,
-    /// Globs of paths inside it that are left out.
+    /// Globs of the paths inside the directory that are left out.
     pub ignored: Vec<String>,
-    /// Where its links may lead.
+    /// The locations outside the directory to which its symlinks may lead.
     pub links: Links,
-    /// Real paths that are not read even if they lie inside a named directory: a master's own keys
-    /// and data.
+    /// Real paths that are never read, even inside an allowed directory: a master's own keys and
+    /// data.
     pub private: Vec<PathBuf>,
 }
 
-/// The metadata of all that is in a directory. Two are equal if nothing changed between them.
+/// The names and metadata of everything in a directory. Two scans are equal if nothing changed
+/// between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scan {
     top: Arc<Nodes>,
-    /// What was left out, and why.
+    /// One message for each path that was left out, with the reason.
     pub notes: Vec<String>,
 }
 
-/// The objects of a directory. The content of files stays on disk.
+/// The git objects that represent a scanned directory. File contents are not loaded and stay on
+/// disk.
 pub struct Hashed {
-    /// Its tree and its list of modes.
+    /// The ids of the directory's git tree and of its list of file modes.
     pub root: Root,
     objects: Objects,
 }
 
-/// Sorted by name.
+/// The entries of one scanned directory, sorted by name.
 type Nodes = Vec<(String, Node)>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,25 +65,32 @@ enum Node {
     Directory(Nodes),
 }
 
-/// What changes when a file does.
+/// The metadata by which a change to a file is detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Stamp {
+    /// The device and inode numbers.
     inode: (u64, u64),
+    /// The ctime, as seconds and nanoseconds.
     changed: (i64, i64),
     size: u64,
     mode: u32,
 }
 
+/// The git objects that are collected while a directory is hashed.
 #[derive(Default)]
 struct Objects {
+    /// The objects that are built in memory: the trees and the list of modes.
     draft: Draft,
     modes: Modes,
+    /// The path and fingerprint of a file with each blob's content.
     blobs: BTreeMap<ObjectId, (String, Stamp)>,
+    /// The blob id of each file, so that the next hashing can skip unchanged files.
     ids: BTreeMap<Stamp, ObjectId>,
 }
 
 impl Stamp {
-    /// The types of these fields differ between architectures.
+    /// Takes the fingerprint from a `stat` result. The casts are needed because the field types
+    /// differ between architectures.
     fn of(file: &Stat) -> Self {
         Self {
             inode: (file.st_dev as _, file.st_ino as _),
@@ -93,19 +102,19 @@ impl Stamp {
 }
 
 impl Scan {
-    /// Whether it found neither a file nor a directory.
+    /// Returns whether the scan found no files and no directories.
     pub fn is_empty(&self) -> bool {
         self.top.is_empty()
     }
 }
 
 impl Hashed {
-    /// The size of the files among the objects `ids`.
+    /// Returns the total size in bytes of the files among the objects `ids`.
     pub fn bytes_of(&self, ids: &[ObjectId]) -> u64 {
         ids.iter().filter_map(|id| self.objects.blobs.get(id)).map(|(_, stamp)| stamp.size).sum()
     }
 
-    /// The ids of all of its objects.
+    /// Returns the ids of all git objects of the directory.
     pub fn ids(&self) -> Vec<ObjectId> {
         let Objects { draft, blobs, .. } = &self.objects;
         draft
@@ -119,7 +128,10 @@ impl Hashed {
 }
 
 impl Directory {
-    /// Reads names and metadata, and holds them to the limits.
+    /// Reads the names and metadata of everything in the directory, but no file contents.
+    ///
+    /// Fails with `Refused` if a path is unreadable or invalid, a symlink is not allowed, or the
+    /// tree exceeds a limit.
     pub fn scan(&self) -> Result<Scan, RepositoryError> {
         let boundary = self.boundary()?;
         let directory = boundary.open("").map_err(|error| unreadable(&self.path, "", &error))?;
@@ -132,7 +144,11 @@ impl Directory {
         Ok(Scan { top: Arc::new(top), notes: walk.notes })
     }
 
-    /// Computes the ids of what `scan` found. Files that are as they were `before` are not read.
+    /// Computes the git object ids of everything in `scan`. Files that have not changed since the
+    /// earlier result `before` are not read again.
+    ///
+    /// Fails with `Refused` if a file is unreadable or private to the master, or has changed since
+    /// the scan.
     pub fn hash(&self, scan: &Scan, before: Option<&Hashed>) -> Result<Hashed, RepositoryError> {
         let mut objects = Objects::default();
         let files = self.hash_dir(&self.boundary()?, "", &scan.top, before, &mut objects)?.id;
@@ -144,7 +160,10 @@ impl Directory {
         Ok(Hashed { root: Root { files, modes }, objects })
     }
 
-    /// Writes the objects `ids` as [`Repository::write`] reads them.
+    /// Writes the objects `ids` to `out`, in the format that [`Repository::write`] reads.
+    ///
+    /// Fails with `Missing` if an id is not in `hashed`, with `Refused` if a file is unreadable or
+    /// has changed, and with `Io` if writing fails.
     pub fn write_objects(
         &self,
         hashed: &Hashed,
@@ -169,7 +188,10 @@ impl Directory {
         Ok(out.flush()?)
     }
 
-    /// Stores the objects of `hashed` that are `missing` in `repository`, and gives its layer.
+    /// Stores the `missing` objects of `hashed` in `repository`, and returns the id of the commit
+    /// (the layer) that represents the directory.
+    ///
+    /// Fails with `Refused` if a file is unreadable or has changed, or with the repository's error.
     pub fn store(
         &self,
         hashed: &Hashed,
@@ -182,6 +204,9 @@ impl Directory {
                 scope.spawn(|| self.write_objects(hashed, missing, &mut BufWriter::new(writer)));
             let stored = repository.write(missing.len() as u32, &mut reader);
             drop(reader);
+
+            // A file that could not be sent explains the failure better than the truncated stream
+            // does.
             match sender.join() {
                 Ok(Err(refused @ RepositoryError::Refused(_))) => Err(refused),
                 _ => stored,
@@ -195,6 +220,8 @@ impl Directory {
             .map_err(|error| unreadable(&self.path, "", &error))
     }
 
+    /// Hashes the scanned directory at `dir` recursively, adds its objects to `objects`, and
+    /// returns its tree entry.
     fn hash_dir(
         &self,
         boundary: &Boundary<'_>,
@@ -215,6 +242,8 @@ impl Directory {
         objects.draft.dir(&tree)
     }
 
+    /// Hashes one file, unless `before` has its id already. Records it in `objects` and returns its
+    /// tree entry.
     fn hash_file(
         &self,
         boundary: &Boundary<'_>,
@@ -231,6 +260,7 @@ impl Directory {
             }
         };
 
+        // Git only stores the executable bit, so any other mode goes into the list of modes.
         let kind = if stamp.mode & 0o100 == 0 { EntryKind::File } else { EntryKind::Executable };
         if stamp.mode != kind.default_mode() {
             objects.modes.0.insert(path.clone(), stamp.mode);
@@ -241,8 +271,11 @@ impl Directory {
         Ok(Entry { kind, id })
     }
 
-    /// Has `read` read the file that was scanned. Its path is judged again, because links can
-    /// change.
+    /// Opens the scanned file at `path` and calls `read` on it. Fails if the file differs from
+    /// `stamp` before or after the call, or if `read` returns `None`.
+    ///
+    /// The path is checked against the boundary again, because symlinks may have changed since the
+    /// scan.
     fn read<T>(
         &self,
         boundary: &Boundary<'_>,
@@ -250,8 +283,8 @@ impl Directory {
         stamp: Stamp,
         read: impl FnOnce(&mut File) -> Result<Option<T>, RepositoryError>,
     ) -> Result<T, RepositoryError> {
-        let failed = |error: io::Error| unreadable(&self.path, path, &error);
-        let real = boundary.resolve(path).map_err(failed)?;
+        let read_error = |error: io::Error| unreadable(&self.path, path, &error);
+        let real = boundary.resolve(path).map_err(read_error)?;
         if self.private.iter().any(|private| real.starts_with(private)) {
             return Err(RepositoryError::Refused(format!(
                 "{path} is {}, which is private to the master: remove it, \
@@ -260,7 +293,8 @@ impl Directory {
             )));
         }
 
-        let mut file = open_real(&real).map_err(failed)?;
+        // Compare the metadata before and after reading, so that a half-written file is never used.
+        let mut file = open_real(&real).map_err(read_error)?;
         let is_unchanged =
             |file: &File| rustix::fs::fstat(file).is_ok_and(|found| Stamp::of(&found) == stamp);
         let value = if is_unchanged(&file) {
@@ -278,39 +312,43 @@ impl Directory {
     }
 }
 
-/// A scan. It lists directories through descriptors, so that a swapped link cannot show it the
-/// names in another one.
+/// A directory scan in progress. It lists directories through file descriptors, so that a swapped
+/// symlink cannot make it list a different directory.
 struct Walk<'a> {
     root: &'a Path,
     boundary: Boundary<'a>,
     budget: Budget,
-    /// The inodes of the directories that are being walked.
+    /// The inodes of the current directory and its ancestors, for detecting symlink loops.
     open: Vec<(u64, u64)>,
     notes: Vec<String>,
 }
 
 impl Walk<'_> {
+    /// Scans `directory`, which appears at `path` in the tree, recursively. Returns its entries
+    /// sorted by name.
     fn dir(&mut self, path: &str, directory: &OwnedFd) -> Result<Nodes, RepositoryError> {
         let root = self.root;
-        let failed = |error: rustix::io::Errno| unreadable(root, path, &error.into());
-        let inode = Stamp::of(&rustix::fs::fstat(directory).map_err(failed)?).inode;
+        let read_error = |error: rustix::io::Errno| unreadable(root, path, &error.into());
+        let inode = Stamp::of(&rustix::fs::fstat(directory).map_err(read_error)?).inode;
         if self.open.contains(&inode) {
             return Err(circle(path));
         }
 
         self.open.push(inode);
         let mut nodes = Nodes::new();
-        for entry in Dir::read_from(directory).map_err(failed)? {
+        for entry in Dir::read_from(directory).map_err(read_error)? {
             self.budget.step()?;
-            let entry = entry.map_err(failed)?;
+            let entry = entry.map_err(read_error)?;
             let name = entry.file_name().to_bytes();
-            let inner = join(path, &String::from_utf8_lossy(name));
-            if matches!(name, b"." | b".." | b".git") || self.boundary.ignores(&inner) {
+            let child_path = join(path, &String::from_utf8_lossy(name));
+            if matches!(name, b"." | b".." | b".git") || self.boundary.ignores(&child_path) {
                 continue;
             }
 
             let name = check_name(name).map_err(|error| RepositoryError::from(error).at(path))?;
-            nodes.extend(self.node(&inner, directory, name)?.map(|node| (name.to_owned(), node)));
+            if let Some(node) = self.node(&child_path, directory, name)? {
+                nodes.push((name.to_owned(), node));
+            }
         }
 
         self.open.pop();
@@ -320,6 +358,8 @@ impl Walk<'_> {
         Ok(nodes)
     }
 
+    /// Scans the entry `name` of `directory`, which appears at `path` in the tree. Returns `None`,
+    /// and adds a note, if the entry is left out.
     fn node(
         &mut self,
         path: &str,
@@ -371,15 +411,18 @@ impl Walk<'_> {
     }
 }
 
+/// The type of a directory entry, after following a symlink.
 enum Found {
     File(Stamp),
     Directory(OwnedFd),
     Other,
 }
 
+/// Converts an `error` from reading `path` below `root` into a `Refused` error that suggests a
+/// remedy.
 fn unreadable(root: &Path, path: &str, error: &io::Error) -> RepositoryError {
     if error.kind() == io::ErrorKind::Other {
-        // The boundary has named the link and the remedy.
+        // The boundary's message already names the link and the remedy.
         return RepositoryError::Refused(error.to_string());
     }
 

@@ -1,10 +1,11 @@
-//! Objects that are made in memory and stored in one write.
+//! Builds git objects in memory, and stores them in one write.
 
 use crate::engine::{Repository, RepositoryError};
 use crate::stream::write_object;
 use saltern_wire::files::{Commit, Entry, EntryKind, Modes, Object, ObjectId, Root, Tree};
 use std::collections::BTreeMap;
 
+/// A set of new git objects that have not been stored yet.
 #[derive(Default)]
 pub(crate) struct Draft {
     pub(crate) objects: BTreeMap<ObjectId, Object>,
@@ -17,11 +18,13 @@ impl Draft {
         Ok(id)
     }
 
+    /// Adds `tree` and returns the directory entry that refers to it.
     pub(crate) fn dir(&mut self, tree: &Tree) -> Result<Entry, RepositoryError> {
         Ok(Entry { kind: EntryKind::Directory, id: self.add(tree.to_object())? })
     }
 
-    /// The commit of a layer or a revision.
+    /// Adds the commit of a layer or revision with the git tree `files` and the file `modes`, and
+    /// returns its id.
     pub(crate) fn commit(
         &mut self,
         files: ObjectId,
@@ -33,11 +36,13 @@ impl Draft {
         self.add(Commit { tree, parents, subject: "Revision".into() }.to_object())
     }
 
-    /// Stores those objects that `repository` lacks, and returns their size in bytes.
+    /// Stores the objects that `repository` does not have yet, and returns their size in bytes.
     pub(crate) fn store(&self, repository: &dyn Repository) -> Result<u64, RepositoryError> {
         let missing = repository.missing(&self.objects.keys().copied().collect::<Vec<_>>())?;
         let mut stream = Vec::new();
-        missing.iter().try_for_each(|id| write_object(&self.objects[id], &mut stream))?;
+        for id in &missing {
+            write_object(&self.objects[id], &mut stream)?;
+        }
         repository.write(missing.len() as u32, &mut stream.as_slice())?;
         Ok(stream.len() as u64)
     }

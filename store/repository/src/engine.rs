@@ -1,21 +1,30 @@
-//! What a master asks of a repository. Git and the engine in memory implement it.
+//! The interface of a repository. It is implemented with git on disk, and in memory for the
+//! simulation.
 
 use saltern_wire::files::{FormatError, Object, ObjectId, ObjectKind};
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 
-/// A set of git objects, and the commits that are *held*: whole, on disk, and safe from clean-up.
+/// A store of git objects in which commits can be *held*. A held commit is complete, durable and
+/// safe from garbage collection.
 ///
-/// Objects that no held commit reaches can be read, but a power loss or a clean-up may take them.
+/// Objects that are not reachable from a held commit can be read, but a power loss or a garbage
+/// collection may remove them.
 pub trait Repository: Any + Send + Sync {
-    /// Whether calls wait for disks and processes, and so belong on a thread for blocking work.
+    /// Returns whether calls wait for disks and processes, and so must run on a thread for blocking
+    /// work.
     fn blocks(&self) -> bool;
 
-    /// Kind and size of each of `ids`, in their order; `None` for an object that is not here.
+    /// Returns the kind and size of each of `ids`, in order, with `None` for an object that is not
+    /// stored.
+    ///
+    /// Fails if the repository cannot be read.
     fn infos(&self, ids: &[ObjectId]) -> Result<Vec<Option<Info>>, RepositoryError>;
 
-    /// Those of `ids` that are not here.
+    /// Returns the `ids` that are not stored.
+    ///
+    /// Fails if the repository cannot be read.
     fn missing(&self, ids: &[ObjectId]) -> Result<Vec<ObjectId>, RepositoryError> {
         Ok(ids
             .iter()
@@ -25,20 +34,31 @@ pub trait Repository: Any + Send + Sync {
             .collect())
     }
 
-    /// An object of at most `OBJECT_BYTES_MAX`, checked against its id.
+    /// Reads the object `id` and verifies it against its hash.
+    ///
+    /// Fails with `Missing` if it is not stored, with `Refused` if it exceeds `OBJECT_BYTES_MAX`,
+    /// and with `Corrupt` if it is damaged.
     fn read(&self, id: ObjectId) -> Result<Object, RepositoryError>;
 
-    /// Writes the content of a blob of any size to `out`. After an error, what was written is
-    /// worthless.
+    /// Writes the content of the blob `id`, which may have any size, to `out`.
+    ///
+    /// Fails if the blob is missing or damaged, or if writing fails. The caller must then discard
+    /// the output.
     fn copy(&self, id: ObjectId, out: &mut dyn Write) -> Result<(), RepositoryError>;
 
-    /// Stores the `count` objects in `stream`: each is [`ObjectKind::header`] followed by its
-    /// content.
+    /// Stores `count` objects from `stream`. Each is an [`ObjectKind::header`] followed by the
+    /// object's content.
+    ///
+    /// Fails with `Refused` if the stream is malformed, and with `Io` if storing fails.
     fn write(&self, count: u32, stream: &mut dyn Read) -> Result<(), RepositoryError>;
 
-    /// Writes a pack of all that the commits `want` reach, less what the commits `have` reach.
-    /// Those of `have` that are not held here are ignored. Two packs of the same request may
-    /// differ.
+    /// Writes a pack of all objects that are reachable from the commits `want` but not from the
+    /// commits `have`.
+    ///
+    /// Commits in `have` that this repository does not hold are ignored. The same request may give
+    /// different packs.
+    ///
+    /// Fails if a wanted object is missing or damaged, or if writing fails.
     fn pack(
         &self,
         want: &[ObjectId],
@@ -46,54 +66,72 @@ pub trait Repository: Any + Send + Sync {
         out: &mut dyn Write,
     ) -> Result<(), RepositoryError>;
 
-    /// Stores the objects of a pack that an engine of the same kind made.
+    /// Stores the objects of a pack that the same implementation of this trait has written.
+    ///
+    /// Fails with `Refused` if the pack is malformed, and with `Io` if storing fails.
     fn unpack(&self, pack: &mut dyn Read) -> Result<(), RepositoryError>;
 
-    /// Checks that all that `commit` reaches is here, and returns once it would survive a power
-    /// loss.
+    /// Protects `commit` from garbage collection, and returns once it would survive a power loss.
+    ///
+    /// Fails with `Missing` unless the commit and all objects that it reaches are stored.
     fn hold(&self, commit: ObjectId) -> Result<(), RepositoryError>;
 
-    /// Stops holding `commit`, if it was held.
+    /// Lets garbage collection remove `commit` again. Does nothing if the commit is not held.
+    ///
+    /// Fails if the repository cannot be written.
     fn release(&self, commit: ObjectId) -> Result<(), RepositoryError>;
 
-    /// The commits that are held. Starts no process.
+    /// Returns the commits that are held, and so are protected from garbage collection. Starts no
+    /// process.
+    ///
+    /// Fails if the repository cannot be read.
     fn held(&self) -> Result<BTreeSet<ObjectId>, RepositoryError>;
 
-    /// Deletes what no held commit reaches. It rewrites all that is held, and takes the objects of
-    /// a push that is under way.
+    /// Deletes all objects that no held commit reaches, including those of a push in progress. All
+    /// remaining objects are rewritten.
+    ///
+    /// Fails with `Corrupt` if a held commit is damaged, and with `Io` if writing fails.
     fn collect(&self) -> Result<(), RepositoryError>;
 
-    /// Reads and checks all that is held. Damage is [`RepositoryError::Corrupt`].
+    /// Reads and verifies all held commits.
+    ///
+    /// Fails with [`RepositoryError::Corrupt`] if an object is damaged or missing.
     fn verify(&self) -> Result<(), RepositoryError>;
 
-    /// Throws everything away.
+    /// Deletes all objects and releases all commits.
+    ///
+    /// Fails if the files cannot be removed.
     fn reset(&self) -> Result<(), RepositoryError>;
 
-    /// The room that it takes, in bytes.
+    /// Returns the total size of the stored objects, in bytes.
+    ///
+    /// Fails if the repository cannot be read.
     fn size_bytes(&self) -> Result<u64, RepositoryError>;
 }
 
-/// What is known of an object without reading it.
+/// The kind and size of a git object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Info {
-    /// What it is.
+    /// The object's kind.
     pub kind: ObjectKind,
-    /// The size of its content, in bytes.
+    /// The size of the object's content, in bytes.
     pub size: u64,
 }
 
-/// Why a repository did not do what was asked.
+/// An error from a repository operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RepositoryError {
-    /// The object is not here; of [`Repository::hold`], the commit or something that it reaches.
+    /// The object is not stored. For [`Repository::hold`], either the commit or an object that it
+    /// reaches is missing.
     #[error(
         "the object {0} is missing or incomplete on this master: try again, or ask another master"
     )]
     Missing(ObjectId),
-    /// What is on disk is damaged.
+    /// The data on disk is damaged.
     #[error("the repository is corrupt ({0}): ask another master while this one fetches it anew")]
     Corrupt(String),
-    /// The input is at fault. The text names the file or limit, and the remedy.
+    /// The input is invalid or exceeds a limit. The message names the file or limit, and the
+    /// remedy.
     #[error("{0}")]
     Refused(String),
     /// The disk, a pipe or the program `git` failed.
@@ -102,12 +140,12 @@ pub enum RepositoryError {
 }
 
 impl RepositoryError {
-    /// Puts the path that a refusal is about before its text.
+    /// Prefixes the message of a `Refused` error with `path`. Other errors are returned unchanged.
     pub fn at(self, path: &str) -> Self {
-        if let Self::Refused(why) = &self
+        if let Self::Refused(reason) = &self
             && !path.is_empty()
         {
-            return Self::Refused(format!("{path}: {why}"));
+            return Self::Refused(format!("{path}: {reason}"));
         }
         self
     }

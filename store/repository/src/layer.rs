@@ -1,4 +1,7 @@
-//! Layers: what one source gives to an environment, in the shape of a revision.
+//! Creates and checks layers.
+//!
+//! A layer is a git commit with the files that one source contributes to an environment. It has the
+//! same format as a revision, and contains no symlinks or submodules.
 
 use crate::boundary::LINKS_MAX;
 use crate::budget::Budget;
@@ -12,33 +15,37 @@ use saltern_wire::limits::PATH_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The sizes of so many files are asked for between two checks of the deadline.
+/// The number of file sizes that are requested from the repository between two checks of the
+/// deadline.
 const SIZES_AT_ONCE: usize = 80;
 
-/// How a commit that people made becomes a layer.
+/// The options for importing a user's git commit as a layer (one source's files in an environment).
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Import<'a> {
     /// The directory of the commit that is served: Salt's `root`.
     pub root: &'a str,
-    /// Where it appears: Salt's `mountpoint`.
+    /// The path at which the files appear in the environment: Salt's `mountpoint`.
     pub mountpoint: &'a str,
-    /// Whether the commit becomes the layer's parent, and is so kept with its history.
+    /// Whether the commit becomes the layer's parent, so that it is retained with its history.
     pub keeps_history: bool,
 }
 
-/// A commit that was stored as a layer.
+/// The result of importing a git commit as a layer.
 #[derive(Debug)]
 pub struct Imported {
-    /// The layer.
+    /// The id of the layer's commit.
     pub layer: ObjectId,
-    /// A note for each thing that was left out.
+    /// One message for each path that was left out.
     pub notes: Vec<String>,
     /// The size of the objects that were added to the repository, in bytes.
     pub stored_bytes: u64,
 }
 
-/// Stores the layer of `commit`, with its links followed. One budget covers the whole walk, also
-/// what is read behind links.
+/// Stores the files of a user's `commit` as a layer, replacing each symlink with its target. One
+/// budget covers the whole walk, including the link targets.
+///
+/// Fails with `Refused` if `import.root` is not a directory, a link loops or leaves the repository,
+/// there is a submodule, or a limit is exceeded. Also fails if an object cannot be read or stored.
 pub fn from_commit(
     repository: &Arc<dyn Repository>,
     commit: ObjectId,
@@ -49,6 +56,8 @@ pub fn from_commit(
     let budget = Budget::for_repository(&**repository)?;
     let mut walk =
         Walk { view, draft: Draft::default(), budget, open: Vec::new(), notes: Vec::new() };
+
+    // Copy the directory that is served.
     let mut top = match walk.resolve(import.root)? {
         Some((real, entry)) if entry.kind == EntryKind::Directory => walk.dir("", &real, entry)?,
         _ => {
@@ -59,6 +68,7 @@ pub fn from_commit(
         }
     };
 
+    // Wrap it in the directories of the mountpoint, innermost first.
     for name in split_path(import.mountpoint)?.into_iter().rev() {
         top = walk.draft.dir(&Tree { entries: [(name.to_owned(), top)].into() })?;
     }
@@ -72,10 +82,13 @@ pub fn from_commit(
     Ok(Imported { layer, notes: walk.notes, stored_bytes })
 }
 
-/// Stores the layer of a tree and a list of modes that are stored already. [`check`] says whether
-/// it is sound.
+/// Stores a layer commit for a git tree and a list of modes that are already stored, and returns
+/// its id. Use [`check`] to validate the files in it.
+///
+/// Fails if either object is missing or malformed, or if storing fails.
 pub fn from_root(repository: &dyn Repository, root: Root) -> Result<ObjectId, RepositoryError> {
-    // No object is ever stored that gives another one a wrong kind.
+    // Verify that `files` is a tree, so that no stored object refers to another with the wrong
+    // kind.
     Budget::default().read_tree(repository, root.files)?;
     let mut draft = Draft::default();
     let layer = draft.commit(root.files, &read_modes(repository, root)?, Vec::new())?;
@@ -83,7 +96,9 @@ pub fn from_root(repository: &dyn Repository, root: Root) -> Result<ObjectId, Re
     Ok(layer)
 }
 
-/// Stores the layer of `files`, given as path and content.
+/// Stores `files`, given as pairs of path and content, as a layer commit and returns its id.
+///
+/// Fails if the objects cannot be stored.
 pub fn from_files(
     repository: &dyn Repository,
     files: &[(&str, &[u8])],
@@ -95,6 +110,8 @@ pub fn from_files(
     Ok(layer)
 }
 
+/// Adds the blobs and trees for `files` (pairs of path and content) to `draft`, and returns the
+/// entry of the top directory.
 fn dir_of(draft: &mut Draft, files: &[(&str, &[u8])]) -> Result<Entry, RepositoryError> {
     let mut tree = Tree::default();
     let mut dirs = BTreeMap::<_, Vec<_>>::new();
@@ -114,15 +131,19 @@ fn dir_of(draft: &mut Draft, files: &[(&str, &[u8])]) -> Result<Entry, Repositor
     draft.dir(&tree)
 }
 
-/// A layer or revision that is whole, has only files and directories, and keeps the limits.
+/// The contents of a validated layer or revision. It is complete, has only files and directories,
+/// and is within the limits.
 pub struct Checked {
-    /// All that is in it.
+    /// All files and directories, by path.
     pub listing: Listing,
     /// The size of each blob, in bytes.
     pub sizes: BTreeMap<ObjectId, u64>,
 }
 
-/// Looks at every entry of a layer or revision.
+/// Validates every entry of a layer or revision, and returns its listing and file sizes.
+///
+/// Fails with `Missing` if an object is absent, and with `Refused` if an entry is neither a file
+/// nor a directory or the tree exceeds a limit.
 pub fn check(view: &View) -> Result<Checked, RepositoryError> {
     let mut budget = Budget::for_repository(view.repository())?;
     let listing = view.list_within(&mut budget)?;
@@ -147,20 +168,21 @@ pub fn check(view: &View) -> Result<Checked, RepositoryError> {
     Ok(Checked { listing, sizes })
 }
 
-/// A walk through a commit that puts the target of each link in its place.
+/// A walk through a git commit that copies its trees, replacing each symlink with its target.
 struct Walk {
     view: View,
     draft: Draft,
     budget: Budget,
-    /// The real paths of the directories that are being walked.
+    /// The real paths of the current directory and its ancestors, for detecting symlink loops.
     open: Vec<String>,
     notes: Vec<String>,
 }
 
 impl Walk {
-    /// The directory that appears at `path` and stands at `real` in the commit.
+    /// Copies the directory `dir` with its symlinks resolved, and returns the copy's entry. `path`
+    /// is its path in the layer, and `real` is its path in the source commit.
     fn dir(&mut self, path: &str, real: &str, dir: Entry) -> Result<Entry, RepositoryError> {
-        if self.open.iter().any(|open| open == real) {
+        if self.open.iter().any(|ancestor| ancestor == real) {
             return Err(circle(path));
         }
 
@@ -177,6 +199,8 @@ impl Walk {
         self.draft.dir(&tree)
     }
 
+    /// Copies one entry, following it if it is a symlink. Returns `None`, and adds a note, for a
+    /// dangling link.
     fn entry(
         &mut self,
         path: &str,
@@ -206,29 +230,33 @@ impl Walk {
         }
     }
 
-    /// The real path of `path` and what stands there, which is no link.
+    /// Follows all symlinks in `path` within the commit, and returns the real path and the entry
+    /// there. Returns `None` if the path does not exist.
     fn resolve(&mut self, path: &str) -> Result<Option<(String, Entry)>, RepositoryError> {
-        let outside = || {
+        let outside_error = || {
             RepositoryError::Refused(format!(
                 "{path} links out of the repository: commit its target"
             ))
         };
-        let mut ahead: Vec<String> = path.rsplit('/').map(Into::into).collect();
+        // `remaining` is a stack of the components still to resolve, with the next one on top.
+        // `real` holds the components that are resolved, with their entries.
+        let mut remaining: Vec<String> = path.rsplit('/').map(Into::into).collect();
         let top = Entry { kind: EntryKind::Directory, id: self.view.root().files };
         let mut real: Vec<(String, Entry)> = Vec::new();
-        let mut links = 0;
+        let mut links_followed = 0;
 
-        while let Some(name) = ahead.pop() {
+        while let Some(name) = remaining.pop() {
             self.budget.step()?;
             match name.as_str() {
                 "" | "." => continue,
                 ".." => {
-                    real.pop().ok_or_else(outside)?;
+                    real.pop().ok_or_else(outside_error)?;
                     continue;
                 }
                 _ => {}
             }
 
+            // Look the name up in the directory that was reached so far.
             let parent = real.last().map_or(top, |(_, entry)| *entry);
             if parent.kind != EntryKind::Directory {
                 return Ok(None);
@@ -243,19 +271,21 @@ impl Walk {
                 continue;
             }
 
-            links += 1;
-            if links > LINKS_MAX {
+            // The entry is a symlink: continue with the components of its target.
+            links_followed += 1;
+            if links_followed > LINKS_MAX {
                 return Err(circle(path));
             }
 
             let target = self.budget.read(self.view.repository(), entry.id, ObjectKind::Blob)?;
             if target.starts_with(b"/") || target.len() > PATH_BYTES_MAX {
-                return Err(outside());
+                return Err(outside_error());
             }
 
-            ahead.extend(String::from_utf8_lossy(&target).rsplit('/').map(String::from));
+            remaining.extend(String::from_utf8_lossy(&target).rsplit('/').map(String::from));
         }
 
+        // Join the components, and check that they form a valid path.
         let entry = real.last().map_or(top, |(_, entry)| *entry);
         let real = real.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join("/");
         split_path(&real)?;

@@ -1,18 +1,22 @@
-//! The repositories that hold every revision of files and pillar.
+//! The git repositories that store every revision of files and pillar.
+//!
+//! Each source of an environment (a directory or a git commit) is stored as a *layer*. A *revision*
+//! is the overlay of the environment's layers. Both are git commits.
 //!
 //! ```text
-//!   a directory ── directory ──┐
+//!   a directory ── dir ──┐
 //!                        ├─▶ layers ── overlay ─▶ a revision ── View ─▶ files by path
 //!   a commit ── layer ───┘                            │
 //!                                                Repository: git on disk, or memory
 //! ```
 //!
-//! **Invariants.** A held commit is whole and survives a power loss. The same files give the same
-//! ids, on every master and in both engines. Every walk has one budget of memory, steps and time,
-//! and every git process has limits (ADR 50).
+//! **Invariants.** A commit that is *held* (pinned by [`Repository::hold`]) is complete and
+//! survives a power loss. The same files have the same ids on every master and in both engines.
+//! Every tree walk has a budget of memory, steps and time, and every git process has resource
+//! limits (ADR 50).
 //!
-//! **It refuses** to know about Raft, the network and which revision is current. Every call may
-//! block.
+//! This crate does not deal with Raft or the network, and does not track which revision is current.
+//! Every call may block.
 
 pub mod boundary;
 mod budget;

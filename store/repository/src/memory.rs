@@ -1,5 +1,5 @@
-//! A repository in memory, for the simulation. It has no threads and no clock: the same calls give
-//! the same bytes.
+//! An in-memory repository for the simulation. It uses no threads and no clock, so the same calls
+//! always give the same bytes.
 
 use crate::engine::{Info, Repository, RepositoryError};
 use crate::stream::{check_readable, copy_hashed, malformed, read_header, write_object};
@@ -8,7 +8,8 @@ use saltern_wire::files::{Commit, EntryKind, Object, ObjectId, ObjectKind, Tree}
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufReader, Read, Write};
 
-/// Objects in a map. Its packs are a count and a stream of objects.
+/// A repository that keeps its objects in memory. Its pack format is an object count followed by
+/// the objects.
 #[derive(Debug, Default)]
 pub struct MemoryRepository(Mutex<Content>);
 
@@ -19,13 +20,13 @@ struct Content {
 }
 
 impl MemoryRepository {
-    /// Forgets what was not synced: every object that no held commit reaches.
+    /// Simulates a power loss by dropping every object that no held commit reaches.
     pub fn lose_power(&self) {
-        // What is damaged already stays as it is.
+        // If a held commit is already damaged, the collection fails and changes nothing.
         let _ = self.collect();
     }
 
-    /// Loses one object, as a bad disk would.
+    /// Deletes the object `id`, to simulate a bad disk.
     pub fn damage(&self, id: ObjectId) {
         self.content().objects.remove(&id);
     }
@@ -40,9 +41,14 @@ impl Content {
         self.objects.get(&id).ok_or(RepositoryError::Missing(id))
     }
 
-    fn reached_from(&self, mut open: Vec<ObjectId>) -> Result<BTreeSet<ObjectId>, RepositoryError> {
+    /// Returns the ids of all objects that are reachable from `pending`. Fails if any is missing or
+    /// malformed.
+    fn reached_from(
+        &self,
+        mut pending: Vec<ObjectId>,
+    ) -> Result<BTreeSet<ObjectId>, RepositoryError> {
         let mut reached = BTreeSet::new();
-        while let Some(id) = open.pop() {
+        while let Some(id) = pending.pop() {
             if !reached.insert(id) {
                 continue;
             }
@@ -51,12 +57,12 @@ impl Content {
             match object.kind {
                 ObjectKind::Commit => {
                     let commit = Commit::parse(&object.content)?;
-                    open.push(commit.tree);
-                    open.extend(commit.parents);
+                    pending.push(commit.tree);
+                    pending.extend(commit.parents);
                 }
                 ObjectKind::Tree => {
                     let entries = Tree::parse(&object.content)?.entries.into_values();
-                    open.extend(
+                    pending.extend(
                         entries
                             .filter(|entry| entry.kind != EntryKind::Submodule)
                             .map(|entry| entry.id),
@@ -69,6 +75,8 @@ impl Content {
         Ok(reached)
     }
 
+    /// Returns the ids of all objects that held commits reach. Fails with `Corrupt` if any is
+    /// missing or malformed.
     fn held_objects(&self) -> Result<BTreeSet<ObjectId>, RepositoryError> {
         let reached = self.reached_from(self.held.iter().copied().collect());
         reached.map_err(|error| RepositoryError::Corrupt(error.to_string()))
@@ -120,9 +128,9 @@ impl Repository for MemoryRepository {
         let content = self.content();
         let known = content
             .reached_from(have.iter().copied().filter(|id| content.held.contains(id)).collect())?;
-        let lacking = &content.reached_from(want.to_vec())? - &known;
-        out.write_all(&(lacking.len() as u32).to_be_bytes())?;
-        lacking.into_iter().try_for_each(|id| Ok(write_object(content.get(id)?, out)?))
+        let to_send = &content.reached_from(want.to_vec())? - &known;
+        out.write_all(&(to_send.len() as u32).to_be_bytes())?;
+        to_send.into_iter().try_for_each(|id| Ok(write_object(content.get(id)?, out)?))
     }
 
     fn unpack(&self, pack: &mut dyn Read) -> Result<(), RepositoryError> {

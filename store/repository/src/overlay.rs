@@ -1,4 +1,5 @@
-//! One revision out of several layers: as in Salt, the first one that has a path wins.
+//! Merges the layers of an environment into one revision. As in Salt, the first layer that has a
+//! path wins.
 
 use crate::budget::Budget;
 use crate::draft::Draft;
@@ -7,7 +8,10 @@ use crate::view::{join, read_modes, read_root};
 use saltern_wire::files::{Entry, EntryKind, Modes, ObjectId, Tree};
 use std::collections::BTreeMap;
 
-/// Stores the revision made of `layers`. Only directories that several of them have are read.
+/// Merges the commits `layers` into one revision, stores it and returns its id. The first layer
+/// that has a path wins. Only directories that occur in several layers are read.
+///
+/// Fails if an object cannot be read or stored, or if the walk exceeds its budget.
 pub fn overlay(
     repository: &dyn Repository,
     layers: &[ObjectId],
@@ -30,18 +34,23 @@ pub fn overlay(
     Ok(revision)
 }
 
-/// What the layers have at one path, each with the number of its layer.
+/// The entries that the layers have at one path, each with the index of its layer.
 type Candidates = Vec<(usize, Entry)>;
 
+/// A merge of several layers in progress.
 struct Merge<'a> {
     repository: &'a dyn Repository,
     budget: Budget,
+    /// The file modes of each layer.
     layer_modes: Vec<Modes>,
+    /// The file modes of the merged revision.
     modes: Modes,
     draft: Draft,
 }
 
 impl Merge<'_> {
+    /// Merges the directories that several layers have at `path`, and returns the entry of the
+    /// result.
     fn dirs(&mut self, path: &str, dirs: Candidates) -> Result<Entry, RepositoryError> {
         let mut by_name: BTreeMap<String, Candidates> = BTreeMap::new();
         for (layer, dir) in dirs {
@@ -58,6 +67,8 @@ impl Merge<'_> {
         self.draft.dir(&tree)
     }
 
+    /// Returns the revision's entry at `path`. The first candidate wins, but if it is a directory,
+    /// the other directories are merged into it.
     fn choose(&mut self, path: &str, mut candidates: Candidates) -> Result<Entry, RepositoryError> {
         let (layer, first) = candidates[0];
         candidates.retain(|(_, entry)| entry.kind == EntryKind::Directory);
@@ -65,6 +76,8 @@ impl Merge<'_> {
             return self.dirs(path, candidates);
         }
 
+        // The entry comes from one layer. Copy that layer's modes for it and for everything below
+        // it.
         let modes = &self.layer_modes[layer].0;
         let inside = format!("{path}/");
         let below = modes.range(inside.clone()..).take_while(|(path, _)| path.starts_with(&inside));

@@ -4,7 +4,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use saltern_wire::files::ObjectId;
 
-/// Values by object id. It can be shared between threads.
+/// A thread-safe LRU cache, keyed by git object id and bounded by the total weight of its values.
 pub struct Recent<V> {
     weight_max: u64,
     inner: Mutex<Inner<V>>,
@@ -18,7 +18,7 @@ struct Inner<V> {
 }
 
 impl<V: Clone> Recent<V> {
-    /// Makes an empty cache whose values may weigh `weight_max` together.
+    /// Creates an empty cache whose values may have a total weight of `weight_max`.
     pub fn new(weight_max: u64) -> Self {
         let inner = Inner { entries: LruCache::unbounded(), weight: 0 };
         Self { weight_max, inner: Mutex::new(inner) }

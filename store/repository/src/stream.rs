@@ -1,4 +1,4 @@
-//! Objects one after the other, each as git hashes it: `blob 5\0hello`.
+//! A stream of git objects, each in the form in which git hashes it: `blob 5\0hello`.
 
 use crate::engine::{Info, RepositoryError};
 use saltern_wire::files::{FormatError, Object, ObjectHasher, ObjectId, ObjectKind};
@@ -7,20 +7,21 @@ use std::io::{self, BufRead, Read, Write};
 
 const HEADER_BYTES_MAX: u64 = 32;
 
-/// How much is copied at once.
+/// The size of the buffer for copying an object's content, in bytes.
 pub(crate) const BUFFER_BYTES: usize = 64 * 1024;
 
 pub(crate) fn malformed() -> RepositoryError {
     FormatError::Malformed("stream of objects").into()
 }
 
-/// Reads `blob 5`, as headers and git's answers say it.
+/// Parses an object's kind and size, such as `blob 5`, from an object header or from git's output.
 pub(crate) fn parse_info(text: &str) -> Option<Info> {
     let (kind, size) = text.split_once(' ')?;
     Some(Info { kind: ObjectKind::named(kind)?, size: size.parse().ok()? })
 }
 
-/// Reads the header of the next object.
+/// Reads the header of the next object. Fails if it is malformed or announces an object that is too
+/// large.
 pub(crate) fn read_header(stream: &mut impl BufRead) -> Result<Info, RepositoryError> {
     let mut header = Vec::new();
     stream.take(HEADER_BYTES_MAX).read_until(0, &mut header)?;
@@ -37,7 +38,8 @@ pub(crate) fn write_object(object: &Object, out: &mut dyn Write) -> io::Result<(
     out.write_all(&object.content)
 }
 
-/// Copies the content of one object and gives its id; `None` if `from` ends early.
+/// Copies the content of the object that `info` describes, and returns the object's id. Returns
+/// `None` if `from` ends early.
 pub(crate) fn copy_hashed(
     info: Info,
     from: &mut dyn Read,
@@ -57,7 +59,7 @@ pub(crate) fn copy_hashed(
     Ok(Some(hasher.finish()?))
 }
 
-/// Refuses an object that is too large to be read into memory.
+/// Fails with `Refused` if an object of `size` bytes is too large to be read into memory.
 pub(crate) fn check_readable(id: ObjectId, size: u64) -> Result<(), RepositoryError> {
     if size <= OBJECT_BYTES_MAX {
         return Ok(());

@@ -1,4 +1,4 @@
-//! The files of one revision, by path.
+//! Reads the files of one revision by path.
 
 use crate::budget::{self, Budget, read_as};
 use crate::engine::{Repository, RepositoryError};
@@ -10,24 +10,27 @@ use saltern_wire::files::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Bytes of parsed directories in one [`TreeCache`]. The largest directory fits.
+/// The maximum memory for parsed directories in one [`TreeCache`], in bytes. The largest allowed
+/// directory fits.
 const CACHE_BYTES_MAX: u64 = 32 << 20;
 
-/// What a cached directory, and each of its entries, takes in memory beside the names, in bytes.
+/// The memory that a cached directory takes besides its entries, in bytes.
 const TREE_OVERHEAD_BYTES: u64 = 768;
+/// The memory that an entry of a cached directory takes besides its name, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 100;
 
-/// Largest commit that is parsed, in bytes.
+/// The maximum size of a commit object that is parsed, in bytes.
 const COMMIT_BYTES_MAX: usize = 4 << 20;
 
-/// Files and directories by their whole path.
+/// The files and directories of a tree, by full path.
 pub type Listing = BTreeMap<String, Entry>;
 
-/// The directories of one repository that were parsed lately. Views that live long share one, so
-/// that their number does not matter.
+/// A cache of the recently parsed directories of one repository. Long-lived views share one cache,
+/// so that memory does not grow with the number of views.
 pub struct TreeCache {
     trees: Recent<Arc<Tree>>,
-    /// Held while a directory is read, so that only one at a time takes memory outside the cache.
+    /// A lock that is held while a directory is read, so that only one directory at a time takes
+    /// memory outside the cache.
     loading: Mutex<()>,
 }
 
@@ -37,7 +40,8 @@ impl Default for TreeCache {
     }
 }
 
-/// A revision or a layer, opened for reading.
+/// A read-only view of the files in one git commit, which is a revision or a layer of an
+/// environment.
 pub struct View {
     repository: Arc<dyn Repository>,
     root: Root,
@@ -45,7 +49,9 @@ pub struct View {
 }
 
 impl View {
-    /// Opens `revision` with a cache of its own.
+    /// Opens the commit `revision` with a cache of its own.
+    ///
+    /// Fails if the commit is missing or does not have the format of a revision.
     pub fn open(
         repository: Arc<dyn Repository>,
         revision: ObjectId,
@@ -53,7 +59,9 @@ impl View {
         Self::open_with(repository, revision, Arc::default())
     }
 
-    /// Opens `revision` with the shared `cache` of `repository`.
+    /// Opens the commit `revision` with the shared `cache` of `repository`.
+    ///
+    /// Fails if the commit is missing or does not have the format of a revision.
     pub fn open_with(
         repository: Arc<dyn Repository>,
         revision: ObjectId,
@@ -67,17 +75,20 @@ impl View {
         Self { repository, root, cache: Arc::default() }
     }
 
-    /// The repository that it reads.
+    /// Returns the repository that this view reads from.
     pub fn repository(&self) -> &dyn Repository {
         &*self.repository
     }
 
-    /// Its tree and its list of modes.
+    /// Returns the ids of the revision's git tree and of its list of file modes.
     pub fn root(&self) -> Root {
         self.root
     }
 
-    /// What stands at `path`. The empty path is the top directory.
+    /// Returns the file or directory at `path`, or `None` if there is none. The empty path is the
+    /// top directory.
+    ///
+    /// Fails if `path` is invalid or a directory on the way cannot be read.
     pub fn entry(&self, path: &str) -> Result<Option<Entry>, RepositoryError> {
         let mut entry = Entry { kind: EntryKind::Directory, id: self.root.files };
         let mut budget = Budget::default();
@@ -93,30 +104,38 @@ impl View {
         Ok(Some(entry))
     }
 
-    /// The content of the file at `path`, if there is one.
+    /// Returns the content of the file at `path`, or `None` if there is no such file.
+    ///
+    /// Fails if `path` is invalid, or if an object is missing, damaged or too large.
     pub fn read(&self, path: &str) -> Result<Option<Vec<u8>>, RepositoryError> {
         let file = self.entry(path)?.filter(|entry| entry.kind.is_file());
         file.map(|file| read_as(self.repository(), file.id, ObjectKind::Blob)).transpose()
     }
 
-    /// All files and directories below the directory `prefix`.
+    /// Lists all files and directories below the directory `prefix`, recursively.
+    ///
+    /// Fails if `prefix` is invalid, a directory cannot be read, or the tree exceeds a limit.
     pub fn list(&self, prefix: &str) -> Result<Listing, RepositoryError> {
         let found = self.entries_below(prefix, &mut Budget::for_repository(self.repository())?)?;
         Ok(found.into_iter().collect())
     }
 
-    /// All files and directories, for a caller that needs nothing else of this view. The parsed
-    /// directories are freed before the listing is built, which saves a third of the memory.
+    /// Lists all files and directories without filling the view's cache. The parsed directories are
+    /// freed before the listing is built, which saves a third of the memory.
+    ///
+    /// Fails if a directory cannot be read or the tree exceeds a limit.
     pub fn list_uncached(&self) -> Result<Listing, RepositoryError> {
         self.list_within(&mut Budget::for_repository(self.repository())?)
     }
 
-    /// [`View::list_uncached`] as a part of a longer walk.
+    /// Lists all files and directories like [`View::list_uncached`], but charges the caller's
+    /// `budget`.
     pub(crate) fn list_within(&self, budget: &mut Budget) -> Result<Listing, RepositoryError> {
         let found = Self::of(Arc::clone(&self.repository), self.root).entries_below("", budget)?;
         Ok(found.into_iter().collect())
     }
 
+    /// Returns the paths and entries below the directory `prefix`, unsorted.
     fn entries_below(
         &self,
         prefix: &str,
@@ -124,14 +143,14 @@ impl View {
     ) -> Result<Vec<(String, Entry)>, RepositoryError> {
         let top = self.entry(prefix)?.filter(|entry| entry.kind == EntryKind::Directory);
         let prefix = split_path(prefix)?.join("/");
-        let mut open = Vec::from_iter(top.map(|top| (prefix, top.id)));
+        let mut pending = Vec::from_iter(top.map(|top| (prefix, top.id)));
         let mut found = Vec::new();
-        while let Some((dir, id)) = open.pop() {
+        while let Some((dir, id)) = pending.pop() {
             for (name, entry) in &self.dir(id, budget).map_err(|error| error.at(&dir))?.entries {
                 let path = join(&dir, name);
                 budget.count(&path, entry.kind == EntryKind::Directory)?;
                 if entry.kind == EntryKind::Directory {
-                    open.push((path.clone(), entry.id));
+                    pending.push((path.clone(), entry.id));
                 }
                 found.push((path, *entry));
             }
@@ -140,7 +159,9 @@ impl View {
         Ok(found)
     }
 
-    /// The modes that git does not keep.
+    /// Returns the file modes that a git tree cannot express.
+    ///
+    /// Fails if the list of modes is missing or malformed.
     pub fn modes(&self) -> Result<Modes, RepositoryError> {
         read_modes(self.repository(), self.root)
     }
@@ -169,7 +190,9 @@ impl View {
     }
 }
 
-/// The commit `id`.
+/// Reads and parses the commit `id`.
+///
+/// Fails if the object is missing, is not a valid commit, or is larger than 4 MiB.
 pub fn read_commit(repository: &dyn Repository, id: ObjectId) -> Result<Commit, RepositoryError> {
     let content = read_as(repository, id, ObjectKind::Commit)?;
     if content.len() > COMMIT_BYTES_MAX {
@@ -181,15 +204,14 @@ pub fn read_commit(repository: &dyn Repository, id: ObjectId) -> Result<Commit, 
     Ok(Commit::parse(&content)?)
 }
 
+/// Reads the ids of the file tree and the list of modes from the commit `revision`.
 pub(crate) fn read_root(
     repository: &dyn Repository,
     revision: ObjectId,
 ) -> Result<Root, RepositoryError> {
-    Ok(Root::parse(&read_as(
-        repository,
-        read_commit(repository, revision)?.tree,
-        ObjectKind::Tree,
-    )?)?)
+    let commit = read_commit(repository, revision)?;
+    let content = read_as(repository, commit.tree, ObjectKind::Tree)?;
+    Ok(Root::parse(&content)?)
 }
 
 pub(crate) fn read_modes(

@@ -1,5 +1,6 @@
-//! Snapshot files on a real file system. Everything that has to outlive a crash is fsynced here,
-//! file first, directory after.
+//! Operations on plain files, such as those of snapshots, on a real file system.
+//!
+//! Everything that must survive a crash is fsynced here: first the file, then its directory.
 
 use super::FixedFile;
 use crate::error::StoreError;
@@ -11,30 +12,42 @@ use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Longest file that is overwritten in place, in bytes: the durable mark has 8192.
+/// The maximum size of a file that is overwritten in place, in bytes. The log's durable mark is
+/// such a file and has 8192 bytes.
 const FIXED_BYTES_MAX: usize = 64 * 1024;
 
-/// Makes `dir` and its parents with mode 0700 and checks that a file can be made in it.
+/// Creates `dir` and its parents with mode 0700, and checks that `dir` is writable and readable.
+///
+/// Fails with [`StoreError::Directory`] if the path is unusable, or with a more specific error if
+/// the disk is full or faulty.
 pub(crate) fn make_dir(dir: &Path) -> Result<(), StoreError> {
-    // A directory that has no room, or cannot be written for another reason of the disk, is none
-    // that was badly chosen.
-    let refuse = |source: std::io::Error| {
-        let named = StoreError::file("making a file", dir, &source);
-        let badly_chosen = matches!(named, StoreError::Engine { .. });
-        if badly_chosen { StoreError::Directory { path: dir.to_path_buf(), source } } else { named }
+    // A full or faulty disk keeps its specific error. Only other errors suggest that the path
+    // itself was badly chosen.
+    let to_store_error = |source: std::io::Error| {
+        let classified = StoreError::file("making a file", dir, &source);
+        let is_bad_path = matches!(classified, StoreError::Engine { .. });
+        if is_bad_path {
+            StoreError::Directory { path: dir.to_path_buf(), source }
+        } else {
+            classified
+        }
     };
+
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true);
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(dir).map_err(refuse)?;
+    builder.create(dir).map_err(to_store_error)?;
+
     let probe = dir.join(".writable");
-    File::create(&probe).and_then(|_| fs::remove_file(&probe)).map_err(refuse)?;
-    fs::read_dir(dir).map_err(refuse)?;
+    File::create(&probe).and_then(|_| fs::remove_file(&probe)).map_err(to_store_error)?;
+    fs::read_dir(dir).map_err(to_store_error)?;
     Ok(())
 }
 
-/// Names in `dir`, sorted; empty if it does not exist.
+/// Returns the sorted names in `dir`, or an empty list if `dir` does not exist.
+///
+/// Fails on any other I/O error.
 pub(crate) fn list(dir: &Path) -> Result<Vec<String>, StoreError> {
     let fail = |error: &std::io::Error| StoreError::file("listing a directory", dir, error);
     let entries = match fs::read_dir(dir) {
@@ -52,17 +65,21 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<String>, StoreError> {
     Ok(names)
 }
 
-/// Length of the file, `None` if it does not exist.
+/// Returns the length of a file in bytes, or `None` if `path` is missing or not a regular file.
+///
+/// Fails on any other I/O error.
 pub(crate) fn file_len(path: &Path) -> Result<Option<u64>, StoreError> {
     match fs::metadata(path) {
-        Ok(found) if found.is_file() => Ok(Some(found.len())),
+        Ok(metadata) if metadata.is_file() => Ok(Some(metadata.len())),
         Ok(_) => Ok(None),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(StoreError::file("reading a file's length", path, &error)),
     }
 }
 
-/// Up to `len` bytes from `offset`.
+/// Reads up to `len` bytes of a file, starting at `offset`.
+///
+/// Fails if the file is missing or unreadable.
 pub(crate) fn read_file(path: &Path, offset: u64, len: usize) -> Result<Vec<u8>, StoreError> {
     let read = || {
         let mut file = File::open(path)?;
@@ -74,7 +91,9 @@ pub(crate) fn read_file(path: &Path, offset: u64, len: usize) -> Result<Vec<u8>,
     read().map_err(|error: std::io::Error| StoreError::file("reading a file", path, &error))
 }
 
-/// Appends, making the file with mode 0600 if need be.
+/// Appends `bytes` to a file, creating it with mode 0600 if necessary. Does not sync.
+///
+/// Fails on an I/O error.
 pub(crate) fn append_file(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
     let mut options = OpenOptions::new();
     options.create(true).append(true);
@@ -84,30 +103,39 @@ pub(crate) fn append_file(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
     write().map_err(|error| StoreError::file("writing a file", path, &error))
 }
 
-/// fsyncs a file or a directory.
+/// Calls fsync on a file or a directory.
+///
+/// Fails if `path` cannot be opened or synced.
 pub(crate) fn sync(path: &Path) -> Result<(), StoreError> {
     File::open(path)
         .and_then(|file| file.sync_all())
         .map_err(|error| StoreError::file("syncing", path, &error))
 }
 
-/// Temporary name, fsync, rename, fsync of the directory.
+/// Replaces a file atomically and durably. Writes and syncs a temporary file, renames it to `path`,
+/// and then syncs the directory.
+///
+/// Fails on an I/O error.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".new");
-    let beside = Path::new(&beside);
-    remove(beside)?;
-    append_file(beside, bytes)?;
-    sync(beside)?;
-    rename(beside, path)
+    let mut temp_path = path.as_os_str().to_owned();
+    temp_path.push(".new");
+    let temp_path = Path::new(&temp_path);
+    remove(temp_path)?;
+    append_file(temp_path, bytes)?;
+    sync(temp_path)?;
+    rename(temp_path, path)
 }
 
-/// Takes the lock that RocksDB keeps on the file `path` while it has `dir` open; it is free again
-/// when the file is dropped. `None` if there is no such file, or no process can have locked it,
-/// because it cannot be opened for writing.
+/// Takes the lock on `path`, the lock file that RocksDB holds while it has `dir` open. Dropping the
+/// returned file releases the lock.
 ///
-/// The lock belongs to the process: dropped in the process that has `dir` open itself, it would be
-/// gone for both.
+/// Returns `None` if the file does not exist or is on a read-only file system, where no process can
+/// have locked it.
+///
+/// The lock belongs to the whole process. If this process also has `dir` open, dropping the file
+/// releases RocksDB's lock too.
+///
+/// Fails with [`StoreError::Locked`] if another process holds the lock.
 pub(crate) fn hold(dir: &Path, path: &Path) -> Result<Option<File>, StoreError> {
     let file = match OpenOptions::new().write(true).open(path) {
         Ok(file) => file,
@@ -126,14 +154,16 @@ pub(crate) fn hold(dir: &Path, path: &Path) -> Result<Option<File>, StoreError> 
     }
 }
 
-/// A file that is overwritten in place.
+/// A [`FixedFile`] on the real file system: an open file that is overwritten in place.
 pub(crate) struct Fixed {
     file: File,
     path: PathBuf,
 }
 
 impl Fixed {
-    /// Opens the file, `None` if it does not exist.
+    /// Opens a file for reading and writing. Returns `None` if it does not exist.
+    ///
+    /// Fails on any other I/O error.
     pub(crate) fn open(path: &Path) -> Result<Option<Self>, StoreError> {
         match OpenOptions::new().read(true).write(true).open(path) {
             Ok(file) => Ok(Some(Self { file, path: path.to_path_buf() })),
@@ -158,7 +188,9 @@ impl FixedFile for Fixed {
     }
 }
 
-/// Renames and fsyncs the directory.
+/// Renames `from` to `to`, and syncs the parent directory of `to` to make that durable.
+///
+/// Fails on an I/O error.
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
     fs::rename(from, to).map_err(|error| StoreError::file("renaming", from, &error))?;
     if planted::is(Planted::RenameWithoutDirsync) {
@@ -167,16 +199,23 @@ pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
     to.parent().map_or(Ok(()), sync)
 }
 
-/// Copies a file: tables (`.sst`) are immutable and become hard links.
+/// Copies a file without syncing it. RocksDB's table files (`.sst`) are immutable, so they are
+/// hard-linked where possible.
+///
+/// Fails on an I/O error.
 pub(crate) fn clone_file(from: &Path, to: &Path) -> Result<(), StoreError> {
-    if from.extension().is_some_and(|ending| ending == "sst") && fs::hard_link(from, to).is_ok() {
+    if from.extension().is_some_and(|extension| extension == "sst")
+        && fs::hard_link(from, to).is_ok()
+    {
         return Ok(());
     }
     fs::copy(from, to).map(drop).map_err(|error| StoreError::file("copying", from, &error))
 }
 
-/// Copies a directory of plain files: tables (`.sst`) are immutable and become hard links, the rest
-/// is copied.
+/// Replaces `to` with a durable copy of `from`, a directory that has only regular files. RocksDB's
+/// table files (`.sst`) are immutable, so they are hard-linked where possible.
+///
+/// Fails on an I/O error.
 pub(crate) fn clone_dir(from: &Path, to: &Path) -> Result<(), StoreError> {
     remove(to)?;
     make_dir(to)?;
@@ -192,14 +231,16 @@ pub(crate) fn clone_dir(from: &Path, to: &Path) -> Result<(), StoreError> {
     to.parent().map_or(Ok(()), sync)
 }
 
-/// Removes a file or a directory with everything in it.
+/// Durably removes a file, or a directory with all its content. Succeeds if `path` is missing.
+///
+/// Fails on any other I/O error.
 pub(crate) fn remove(path: &Path) -> Result<(), StoreError> {
-    let gone = match fs::symlink_metadata(path) {
-        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+    let removal = match fs::symlink_metadata(path) {
+        Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
         Ok(_) => fs::remove_file(path),
         Err(error) => Err(error),
     };
-    match gone {
+    match removal {
         Ok(()) => path.parent().map_or(Ok(()), sync),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(StoreError::file("removing", path, &error)),

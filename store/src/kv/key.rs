@@ -1,16 +1,18 @@
-//! The key of a row. Nearly all are short, and an entry makes several: these are held inline,
-//! without an allocation.
+//! The key of a row.
+//!
+//! Applying a log entry builds several keys, and nearly all of them are short. Short keys are
+//! therefore stored inline, without a heap allocation.
 
 use smallvec::SmallVec;
 use std::borrow::Borrow;
 use std::ops::Deref;
 
-/// The key of a row. It compares and hashes as its bytes do.
+/// The key of a table row. Keys are compared and hashed like byte slices.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(SmallVec<[u8; 32]>);
 
 impl Key {
-    /// Adds `bytes` at the end.
+    /// Appends `bytes` to the key.
     pub(crate) fn append(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }

@@ -1,16 +1,23 @@
-//! Ordered tables of bytes, and the engines that keep them.
+//! Ordered key-value tables, and the storage engines that hold them.
 //!
 //! ```text
-//!   Log, Tables, Snapshots ──▶ Engine (opens instances, keeps snapshot files)
-//!                                └─▶ Kv (get · visit · write a batch · sync · flush · checkpoint)
-//!                                      ├─ rocks   the real one
+//!   Log, Tables, Snapshots ──▶ Engine (opens instances, stores snapshot files)
+//!                                └─▶ Kv (get · visit · write · sync · flush · checkpoint)
+//!                                      ├─ rocks   RocksDB, for production
 //!                                      └─ memory  for the simulation: models what a crash loses
 //! ```
 //!
-//! **Invariants.** A [`Batch`] is applied whole or not at all. Rows come in the order of their
-//! keys' bytes. A *log* instance is durable up to the last [`Kv::sync`], a *state* instance up to
-//! the last [`Kv::flush`] (it has no write-ahead log: the replicated log is one). Keys carry their
-//! shard (see [`crate::table`]); an engine never looks inside them.
+//! An *instance* is one database in its own directory. A master has two: the *log* instance holds
+//! the Raft log, and the *state* instance holds the replicated state.
+//!
+//! # Invariants
+//!
+//! - A [`Batch`] is applied atomically.
+//! - Rows are ordered by the bytes of their keys.
+//! - A log instance is durable up to the last [`Kv::sync`].
+//! - A state instance is durable up to the last [`Kv::flush`]. It has no write-ahead log, because
+//!   the Raft log serves as one.
+//! - Keys include their shard (see [`crate::table`]), but an engine never interprets a key.
 
 pub mod disk;
 mod key;
@@ -25,61 +32,67 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-/// One table (a column family of RocksDB). Names and codes are persisted: append only, never
-/// renamed.
+/// A table of the store, which is a column family in RocksDB. The comment on each variant gives its
+/// rows as "key → value".
+///
+/// Table names and codes are persisted. New tables may be appended, but existing tables must never
+/// be renamed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Table {
-    /// Log instance: index → framed entry.
+    /// Log index → Raft log entry with version and checksum. Part of the log instance.
     Log,
-    /// Log instance: vote, committed, last purged.
+    /// The Raft vote, the committed position and the last purged position. Part of the log
+    /// instance.
     LogMeta,
-    /// Last applied position, logical time, counters, settings, the cluster and its CA.
+    /// Cluster-wide rows: the last applied position, logical time, counters, settings, and the
+    /// cluster's identity and CA.
     Meta,
-    /// Minion id → its key that is not denied.
+    /// Minion id → the minion's key. Denied keys are in [`Table::Denied`] instead.
     Keys,
     /// Minion id, fingerprint → a denied key.
     Denied,
-    /// Ordinal → the minion's name, for ever.
+    /// Minion ordinal (its permanent number) → minion id. These rows are never removed.
     Minions,
-    /// Ordinal → grains, version, incarnation.
+    /// Minion ordinal → the minion's grains, version and incarnation.
     Facts,
-    /// Jid → the job as it was opened.
+    /// Jid → the job as it was submitted.
     Jobs,
-    /// Jid of every job that at least one minion owes an answer for.
+    /// The jid of every job that still waits for a return from at least one minion.
     OpenJobs,
-    /// Jid → when it was done and how many have returned.
+    /// Jid → the time at which the job finished, and the number of minions that returned.
     JobEnds,
-    /// Jid, ordinal → where the minion stands. Absent means waiting.
+    /// Jid, minion ordinal → the minion's progress in the job. No row means that it is waiting.
     Progress,
-    /// Jid, ordinal → the recorded return.
+    /// Jid, minion ordinal → the recorded return.
     Returns,
-    /// Jid, ordinal, part → pieces of returns with more than one part.
+    /// Jid, minion ordinal, part number → one part of a return that has several parts.
     Parts,
-    /// Jid, ordinal, digest, part → answers that came after a different one.
+    /// Jid, minion ordinal, digest, part number → a return that arrived after a different return
+    /// had been recorded for the same job and minion.
     Conflicts,
-    /// Jid, ordinal, digest, part → answers to jobs that the truth does not hold.
+    /// Jid, minion ordinal, digest, part number → a return for a job that is not in the tables.
     Orphans,
-    /// Ordinal, function → newest mine value or tombstone.
+    /// Minion ordinal, function → the newest mine value, or a tombstone.
     Mine,
-    /// Master id → a master that joined.
+    /// Master id → a master that has joined the cluster.
     Masters,
-    /// BLAKE3 of a join token's secret → its end and remaining uses.
+    /// BLAKE3 hash of a join token's secret → the token's expiry time and remaining uses.
     Tokens,
-    /// Request id → the first answer.
+    /// Request id → the response to the first attempt, which is repeated for retries.
     Requests,
-    /// What is due when: kind, time, subject.
+    /// The index of deadlines and expiry times. A key consists of kind, time and subject.
     Timeline,
-    /// Tree, name → an environment with its usable revisions.
+    /// Tree, environment name → the environment and its usable file revisions.
     Environments,
-    /// Ordinal → labels; name → a sealed secret.
+    /// Minion ordinal → the minion's labels, and secret name → the encrypted secret.
     Pillar,
 }
 
 impl Table {
-    /// Tables of a log instance.
+    /// The tables of a log instance.
     pub const OF_LOG: [Self; 2] = [Self::Log, Self::LogMeta];
 
-    /// Tables of a state instance.
+    /// The tables of a state instance.
     pub const OF_STATE: [Self; 20] = [
         Self::Meta,
         Self::Keys,
@@ -103,7 +116,7 @@ impl Table {
         Self::Pillar,
     ];
 
-    /// The name of the column family.
+    /// Returns the name of the table's column family.
     pub fn name(self) -> &'static str {
         match self {
             Self::Log => "log",
@@ -132,17 +145,18 @@ impl Table {
     }
 }
 
-/// What an instance is for.
+/// The purpose of a database instance, which determines its tables and when writes are durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Durable up to the last [`Kv::sync`].
+    /// An instance that holds the Raft log. Writes are durable up to the last [`Kv::sync`].
     Log,
-    /// Durable up to the last [`Kv::flush`].
+    /// An instance that holds the replicated state. Writes are durable up to the last
+    /// [`Kv::flush`].
     State,
 }
 
 impl Kind {
-    /// The tables of an instance of this kind.
+    /// Returns the tables that an instance of this kind holds.
     pub fn tables(self) -> &'static [Table] {
         match self {
             Self::Log => &Table::OF_LOG,
@@ -154,41 +168,43 @@ impl Kind {
 /// A half-open range of keys, `start ≤ key < end`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Span {
-    /// First key inside.
+    /// The inclusive lower bound.
     pub start: Vec<u8>,
-    /// First key outside; `None` runs to the end of the table.
+    /// The exclusive upper bound. With `None`, the range extends to the end of the table.
     pub end: Option<Vec<u8>>,
 }
 
 impl Span {
-    /// Every key.
+    /// Returns the range of all keys.
     pub fn all() -> Self {
         Self { start: Vec::new(), end: None }
     }
 
-    /// Keys from `start` on that are below `end`.
+    /// Returns the range from `start` (inclusive) to `end` (exclusive).
     pub fn between(start: impl Into<Vec<u8>>, end: impl Into<Vec<u8>>) -> Self {
         Self { start: start.into(), end: Some(end.into()) }
     }
 
-    /// Keys that begin with `prefix`.
+    /// Returns the range of all keys that begin with `prefix`.
     pub fn prefix(prefix: impl Into<Vec<u8>>) -> Self {
         let start: Vec<u8> = prefix.into();
         let end = successor(&start);
         Self { start, end }
     }
 
-    /// Whether `key` is inside.
+    /// Returns whether `key` is in this range.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.start.as_slice() <= key && self.end.as_ref().is_none_or(|end| key < end.as_slice())
     }
 }
 
-/// The smallest key above every key that begins with `prefix`; `None` if there is none.
+/// Returns the smallest key that is greater than every key that begins with `prefix`.
+///
+/// Returns `None` if there is no such key, because `prefix` is empty or has only `0xff` bytes.
 fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
-    let kept = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
-    let mut end = prefix[..=kept].to_vec();
-    end[kept] += 1;
+    let last_incrementable = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
+    let mut end = prefix[..=last_incrementable].to_vec();
+    end[last_incrementable] += 1;
     Some(end)
 }
 
@@ -201,14 +217,14 @@ pub enum Direction {
     Backward,
 }
 
-/// One change of one table.
+/// A single change to a table, as part of a [`Batch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
-    /// Puts a row, replacing what was there.
+    /// Inserts a row with this key and value, replacing any existing row.
     Put(Table, Key, Vec<u8>),
-    /// Removes a row if it is there.
+    /// Removes the row with this key, if there is one.
     Delete(Table, Key),
-    /// Removes every row of `[start, end)`.
+    /// Removes every row from the first key (inclusive) to the second key (exclusive).
     DeleteRange(Table, Vec<u8>, Vec<u8>),
 }
 
@@ -218,7 +234,7 @@ impl Op {
         *table
     }
 
-    /// The length of its keys and its value.
+    /// Returns the total length of the operation's keys and value, in bytes.
     fn bytes(&self) -> usize {
         match self {
             Self::Put(_, key, value) => key.len() + value.len(),
@@ -228,25 +244,25 @@ impl Op {
     }
 }
 
-/// Changes that happen together, in order.
+/// A list of changes that are applied atomically and in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch {
-    /// The changes.
+    /// The changes, in the order in which they are applied.
     pub ops: Vec<Op>,
 }
 
 impl Batch {
-    /// Adds a put.
+    /// Adds an operation that inserts or replaces the row with `key`.
     pub fn put(&mut self, table: Table, key: impl AsRef<[u8]>, value: impl Into<Vec<u8>>) {
         self.ops.push(Op::Put(table, key.as_ref().into(), value.into()));
     }
 
-    /// Adds a removal.
+    /// Adds an operation that removes the row with `key`.
     pub fn delete(&mut self, table: Table, key: impl AsRef<[u8]>) {
         self.ops.push(Op::Delete(table, key.as_ref().into()));
     }
 
-    /// Adds the removal of `[start, end)`.
+    /// Adds an operation that removes all rows from `start` (inclusive) to `end` (exclusive).
     pub fn delete_range(
         &mut self,
         table: Table,
@@ -256,38 +272,44 @@ impl Batch {
         self.ops.push(Op::DeleteRange(table, start.into(), end.into()));
     }
 
-    /// Whether nothing would change.
+    /// Returns whether the batch has no operations.
     pub fn is_empty(&self) -> bool {
         self.ops.is_empty()
     }
 }
 
-/// What is called with each row; [`ControlFlow::Break`] ends the visit. It must not write to the
-/// same instance.
+/// A callback that receives the key and value of each row in a scan.
+///
+/// The callback returns [`ControlFlow::Break`] to stop the scan. It must not write to the instance
+/// that is being scanned.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
-/// A row: key and value.
+/// The key and the value of a row.
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// How an engine keeps up with what is written to it.
+/// Statistics that show how far a storage engine is lagging behind its writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Pressure {
-    /// Whether writes wait until it has caught up.
+    /// Whether the engine is blocking all writes until it has caught up.
     pub stopped: bool,
-    /// What writes are slowed to, in bytes per second; 0 while they are not.
+    /// The rate to which writes are throttled, in bytes per second. 0 if they are not throttled.
     pub slowed_to_bytes_per_s: u64,
-    /// Rows in memory that are in no file yet, in bytes.
+    /// The size of the rows that are in memory and not yet in a table file, in bytes.
     pub unflushed_bytes: u64,
-    /// What it has to rewrite before its files are in order, in bytes.
+    /// The estimated amount of data that compaction still has to rewrite, in bytes.
     pub owed_bytes: u64,
 }
 
-/// One open instance: several tables that change together.
+/// An open database instance, whose tables can be changed together atomically.
 pub trait Kv: Send + Sync + 'static {
-    /// The value of `key`.
+    /// Returns the value of `key` in `table`, or `None` if there is no such row.
+    ///
+    /// Fails on an I/O error or if the stored data is corrupt.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Calls `visit` with each row of `span` in `direction`.
+    /// Calls `visit` with each row of `table` whose key is in `span`, in the order `direction`.
+    ///
+    /// Fails on an I/O error or if the stored data is corrupt.
     fn visit(
         &self,
         table: Table,
@@ -296,42 +318,63 @@ pub trait Kv: Send + Sync + 'static {
         visit: Visit<'_>,
     ) -> Result<(), StoreError>;
 
-    /// Applies `batch` whole. When this returns it is visible, but durable only after [`Kv::sync`]
-    /// (log) or [`Kv::flush`].
+    /// Applies `batch` atomically.
+    ///
+    /// The changes are visible when this returns. They are durable only after [`Kv::sync`] on a log
+    /// instance, or after [`Kv::flush`] on a state instance.
+    ///
+    /// Fails on an I/O error or if the instance is read-only.
     fn write(&self, batch: Batch) -> Result<(), StoreError>;
 
-    /// Returns when every earlier write of a log instance is on the disk. On a state instance it
-    /// does nothing.
+    /// Blocks until all earlier writes to a log instance are durable. Does nothing on a state
+    /// instance.
+    ///
+    /// Fails on an I/O error.
     fn sync(&self) -> Result<(), StoreError>;
 
-    /// Moves everything from memory into table files and returns when they are on the disk, all
-    /// tables at one point.
+    /// Writes all rows in memory to table files, and blocks until they are durable. All tables are
+    /// flushed as of the same point in time.
+    ///
+    /// Fails on an I/O error.
     fn flush(&self) -> Result<(), StoreError>;
 
-    /// Flushes and puts a copy of the instance into the directory `into`, which must not exist;
-    /// files that never change are hard links.
+    /// Flushes the instance and creates a copy of it in the new directory `into`. Immutable files
+    /// are hard-linked instead of copied.
+    ///
+    /// Fails on an I/O error or if `into` already exists.
     fn checkpoint(&self, into: &Path) -> Result<(), StoreError>;
 
-    /// Gives the disk back what removed rows of `span` still take. Takes a while: rows that are
-    /// left are written anew. Writing goes on meanwhile.
+    /// Frees the disk space that deleted rows in `span` still occupy.
+    ///
+    /// This is slow, because the remaining rows are rewritten. Other writes continue meanwhile.
+    ///
+    /// Fails if the instance cannot be accessed or does not have `table`.
     fn compact(&self, table: Table, span: &Span) -> Result<(), StoreError>;
 
-    /// What the rows take on the disk, in bytes; what is not moved there yet does not count.
+    /// Returns the size of the table files on disk, in bytes. Unflushed rows are not counted.
+    ///
+    /// Fails if the engine cannot report the size.
     fn disk_bytes(&self) -> Result<u64, StoreError>;
 
-    /// How it keeps up. An engine that is always done at once has nothing to tell.
+    /// Returns how far the engine is lagging behind its writes. The default implementation reports
+    /// no lag, which suits an engine that does no work in the background.
     fn pressure(&self) -> Pressure {
         Pressure::default()
     }
 
-    /// Calls `visit` with every row of `table`, past every cache, so that each byte that the files
-    /// hold for it is read and checked. Rows of ranges that were removed may be among them as long
-    /// as their bytes are there.
+    /// Calls `visit` with every row of `table`, bypassing all caches so that every byte of the
+    /// table's files is read and checked.
+    ///
+    /// Rows that a range deletion has removed may also be visited while they are still on disk.
+    ///
+    /// Fails on an I/O error, or with [`StoreError::Corrupt`] if a checksum does not match.
     fn verify(&self, table: Table, visit: Visit<'_>) -> Result<(), StoreError> {
         self.visit(table, &Span::all(), Direction::Forward, visit)
     }
 
-    /// Up to `limit` rows of `span` in `direction`.
+    /// Returns up to `limit` rows of `table` whose keys are in `span`, in the order `direction`.
+    ///
+    /// Fails on an I/O error or if the stored data is corrupt.
     fn scan(
         &self,
         table: Table,
@@ -352,76 +395,125 @@ pub trait Kv: Send + Sync + 'static {
     }
 }
 
-/// An open file that keeps its length and its place on the disk: overwriting it needs no room and
-/// no descriptor.
+/// An open file of fixed length that is overwritten in place.
+///
+/// A write needs neither free disk space nor a new file descriptor, so it still works when those
+/// have run out.
 pub trait FixedFile: Send + Sync {
-    /// All of it.
+    /// Returns the file's entire content.
+    ///
+    /// Fails on an I/O error.
     fn read(&self) -> Result<Vec<u8>, StoreError>;
 
-    /// Overwrites `bytes.len()` bytes from `offset` on. Durable after [`FixedFile::sync`].
+    /// Overwrites the file with `bytes`, starting at `offset`. The write is durable only after
+    /// [`FixedFile::sync`].
+    ///
+    /// Fails on an I/O error.
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), StoreError>;
 
-    /// Makes what was written durable.
+    /// Makes all earlier writes to the file durable.
+    ///
+    /// Fails on an I/O error.
     fn sync(&self) -> Result<(), StoreError>;
 }
 
-/// Opens instances, and keeps the files of snapshots beside them.
+/// A storage engine, which opens database instances and also handles the plain files next to them,
+/// such as those of snapshots.
 pub trait Engine: Send + Sync + 'static {
-    /// Opens (or makes) a log instance in `dir`.
+    /// Opens the log instance in `dir`, creating it if necessary.
+    ///
+    /// Fails with [`StoreError::Locked`] if the instance is already open. Also fails if it is
+    /// corrupt or was written by a newer build, or on an I/O error.
     fn open_log(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError>;
 
-    /// Opens (or makes) a state instance in `dir`, which may be a clone of a checkpoint.
+    /// Opens the state instance in `dir`, creating it if necessary. `dir` may be a copy of a
+    /// checkpoint.
+    ///
+    /// Fails with [`StoreError::Locked`] if the instance is already open. Also fails if it is
+    /// corrupt or was written by a newer build, or on an I/O error.
     fn open_state(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError>;
 
-    /// Whether an instance was ever made in `dir`.
+    /// Returns whether an instance has ever been created in `dir`.
+    ///
+    /// Fails if the directory cannot be listed.
     fn has_instance(&self, dir: &Path) -> Result<bool, StoreError>;
 
-    /// Prevents opening the instance in `dir` for writing, until what this returns is dropped.
-    /// Refused as [`StoreError::Locked`] if it is already open; does nothing if there is no
-    /// instance.
+    /// Locks the instance in `dir`, so that it cannot be opened for writing until the returned
+    /// guard is dropped. Does nothing if there is no instance.
+    ///
+    /// Fails with [`StoreError::Locked`] if the instance is already open.
     fn hold(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError>;
 
-    /// Opens what is in `dir` for reading, as opening it for writing would find it; nothing is
-    /// changed. Writing fails.
+    /// Opens the instance in `dir` read-only, without changing any file. The result has the same
+    /// rows as a normal open would have, but all writes to it fail.
+    ///
+    /// Fails if the instance is missing, corrupt or unreadable.
     fn open_read_only(&self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError>;
 
-    /// Makes a directory and its parents.
+    /// Creates a directory and its missing parents.
+    ///
+    /// Fails if the directory cannot be created or is not writable.
     fn make_dir(&self, dir: &Path) -> Result<(), StoreError>;
 
-    /// Names of the files and directories in `dir`, sorted; empty if there is no such directory.
+    /// Returns the sorted names of the files and directories in `dir`. The list is empty if `dir`
+    /// does not exist.
+    ///
+    /// Fails on any other I/O error.
     fn list(&self, dir: &Path) -> Result<Vec<String>, StoreError>;
 
-    /// Length of a file in bytes; `None` if there is no such file.
+    /// Returns the length of a file in bytes, or `None` if there is no such file.
+    ///
+    /// Fails on any other I/O error.
     fn file_len(&self, path: &Path) -> Result<Option<u64>, StoreError>;
 
-    /// Up to `len` bytes of a file from `offset` on; fewer only at its end.
+    /// Reads `len` bytes of a file, starting at `offset`. Returns fewer only at the end of the
+    /// file.
+    ///
+    /// Fails if the file is missing or unreadable.
     fn read_file(&self, path: &Path, offset: u64, len: usize) -> Result<Vec<u8>, StoreError>;
 
-    /// Adds bytes to the end of a file, making it if need be. Durable after [`Engine::sync_file`].
+    /// Appends `bytes` to a file, creating it if necessary. The write is durable only after
+    /// [`Engine::sync_file`].
+    ///
+    /// Fails on an I/O error.
     fn append_file(&self, path: &Path, bytes: &[u8]) -> Result<(), StoreError>;
 
     /// Makes a file's content durable.
+    ///
+    /// Fails if the file is missing, or on an I/O error.
     fn sync_file(&self, path: &Path) -> Result<(), StoreError>;
 
-    /// Puts `bytes` in place of the file, durably and at once: after a crash there is the old or
-    /// the new one.
+    /// Replaces a file's content with `bytes`, atomically and durably. After a crash, the file has
+    /// either the old or the new content.
+    ///
+    /// Fails on an I/O error.
     fn replace_file(&self, path: &Path, bytes: &[u8]) -> Result<(), StoreError>;
 
-    /// Opens a file to overwrite it in place; `None` if there is no such file.
+    /// Opens a file for overwriting in place. Returns `None` if there is no such file.
+    ///
+    /// Fails on any other I/O error.
     fn open_fixed(&self, path: &Path) -> Result<Option<Box<dyn FixedFile>>, StoreError>;
 
-    /// Makes the directory `to` a durable copy of `from`; files that an instance never changes are
-    /// hard links.
+    /// Replaces the directory `to` with a durable copy of `from`. Immutable table files are
+    /// hard-linked instead of copied.
+    ///
+    /// Fails on an I/O error.
     fn clone_dir(&self, from: &Path, to: &Path) -> Result<(), StoreError>;
 
-    /// Makes the file `to` a copy of `from`; one that an instance never changes is a hard link.
-    /// Durable after [`Engine::sync_file`].
+    /// Copies the file `from` to `to`, or hard-links it if it is an immutable table file. The copy
+    /// is durable only after [`Engine::sync_file`].
+    ///
+    /// Fails on an I/O error.
     fn clone_file(&self, from: &Path, to: &Path) -> Result<(), StoreError>;
 
-    /// Renames a directory, durably. Its files were synced before.
+    /// Renames a directory durably. The caller must have synced the files in it.
+    ///
+    /// Fails on an I/O error.
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StoreError>;
 
-    /// Removes a file, or a directory with all it holds; fine if it is not there.
+    /// Removes a file, or a directory with all its content. Succeeds if `path` does not exist.
+    ///
+    /// Fails on any other I/O error.
     fn remove(&self, path: &Path) -> Result<(), StoreError>;
 }
 

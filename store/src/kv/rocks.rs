@@ -1,9 +1,12 @@
-//! RocksDB. The only file that knows its name.
+//! The RocksDB storage engine. No other module uses RocksDB directly.
 //!
-//! A *log* instance writes its WAL by hand ([`Kv::sync`]) and recovers with
-//! `TolerateCorruptedTailRecords`: the default mode silently drops everything behind a flipped bit.
-//! A *state* instance has no WAL (the replicated log is one) and flushes all tables at one point,
-//! so that the last applied position never reaches the disk without its effects.
+//! A *log* instance flushes its write-ahead log (WAL) explicitly, in [`Kv::sync`]. It recovers with
+//! `TolerateCorruptedTailRecords`, because the default mode silently drops everything after a
+//! flipped bit.
+//!
+//! A *state* instance has no WAL, because the Raft log serves as one. It flushes all tables
+//! atomically, so the last applied position never reaches the disk without the rows written up to
+//! that position.
 
 use super::write_back::WriteBack;
 use super::{
@@ -22,38 +25,43 @@ use saltern_wire::testing::planted::{self, Planted};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Memory for blocks read from table files, shared by all tables of an instance, in bytes. An idle
-/// master stays small.
+/// The size of the block cache that all tables of an instance share, in bytes. The cache is small
+/// so that an idle master uses little memory.
 const BLOCK_CACHE_BYTES: usize = 32 * 1024 * 1024;
-/// Memory for unflushed rows over all tables of an instance, in bytes: a flush of this size takes a
-/// fraction of a second.
+/// The memory for unflushed rows across all tables of an instance, in bytes. Flushing this much
+/// takes a fraction of a second.
 const WRITE_BUFFER_BYTES: usize = 64 * 1024 * 1024;
-/// RocksDB stops all writes while so many full buffers of a table wait for the disk. With two, a
-/// burst of returns stood still for up to 770 ms whenever a second one was full before the first
-/// was written. What waits beyond [`WRITE_BUFFER_BYTES`] is the price.
+/// The number of full write buffers per table at which RocksDB stops all writes.
+///
+/// With two, a burst of returns stalled for up to 770 ms whenever the second buffer filled up
+/// before the first was flushed. The cost of more buffers is that memory use can exceed
+/// [`WRITE_BUFFER_BYTES`].
 const WRITE_BUFFERS_MAX: i32 = 4;
-/// Share of the memory for unflushed rows that says which rows are not among them: 8 bits for a row
-/// of 100 bytes. A table that has such a filter holds that memory from its start.
+/// The size of a memtable's Bloom filter, as a fraction of the write buffer. This gives 8 bits for
+/// a row of 100 bytes. A table with such a filter allocates the memory up front.
 const MEMTABLE_BLOOM_SHARE: f64 = 0.01;
-/// Most table files held open by an instance. The process has 20,000 descriptors, nearly all of
-/// them for minions.
+/// The maximum number of table files that an instance keeps open. The process has 20,000 file
+/// descriptors and needs nearly all of them for minions.
 const OPEN_FILES_MAX: i32 = 512;
-/// A WAL beyond this size makes RocksDB flush the tables that hold it back, in bytes.
+/// The maximum size of the write-ahead log, in bytes. Above it, RocksDB flushes the tables that
+/// prevent old parts of that log from being deleted.
 const WAL_BYTES_MAX: u64 = 128 * 1024 * 1024;
-/// What a write batch adds to each change, about.
+/// The approximate overhead of each operation in a RocksDB write batch, in bytes.
 const OP_HEADER_BYTES: usize = 16;
 
-/// The real engine.
+/// The storage engine for production, which uses RocksDB and the real file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RocksEngine;
 
+/// An open RocksDB database.
 struct RocksKv {
     db: DB,
     path: PathBuf,
     kind: Kind,
-    /// RocksDB's defaults, which it would otherwise allocate for each row that is read.
+    /// The default read options. RocksDB would otherwise allocate them again for every read.
     read_options: ReadOptions,
-    /// With the counters of an instance that is open for reading only.
+    /// The options that hold the statistics counters, which `verify` uses to detect checksum
+    /// mismatches. Only set for a read-only instance.
     counted: Option<Options>,
 }
 
@@ -76,8 +84,8 @@ impl RocksEngine {
     }
 }
 
-/// The column families of an instance. Every instance has one called `default`; we keep nothing in
-/// it.
+/// Returns the column families for an instance of this kind. The list includes `default`, which
+/// RocksDB requires and which stays empty.
 fn families(kind: Kind, cache: &Cache, verifying: bool) -> Vec<ColumnFamilyDescriptor> {
     let names = kind.tables().iter().map(|table| table.name()).chain(["default"]);
     names
@@ -85,8 +93,9 @@ fn families(kind: Kind, cache: &Cache, verifying: bool) -> Vec<ColumnFamilyDescr
         .collect()
 }
 
-/// RocksDB makes a new database where the file CURRENT is missing and removes the tables of the old
-/// one: not where there are any.
+/// Fails with [`StoreError::Corrupt`] if `dir` has data files but no `CURRENT` file.
+///
+/// RocksDB would otherwise create a new database there and delete the old table files.
 fn refuse_headless(dir: &Path) -> Result<(), StoreError> {
     let names = disk::list(dir)?;
     let has_data = names.iter().any(|name| name.ends_with(".sst") || name.ends_with(".log"));
@@ -99,6 +108,7 @@ fn refuse_headless(dir: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
+/// Returns the database-wide RocksDB options for an instance of this kind.
 fn instance_options(kind: Kind) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
@@ -127,14 +137,17 @@ fn instance_options(kind: Kind) -> Options {
     options
 }
 
+/// Returns the RocksDB options for the column family `name`. With `verifying`, the options ensure
+/// that a full scan reads and checks every block.
 fn table_options(name: &str, cache: &Cache, verifying: bool) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
     blocks.set_bloom_filter(10.0, false);
 
-    // For a verification, outside of the cache: then they are read, and checked, as soon as a table
-    // is opened.
+    // When verifying, keep index and filter blocks out of the cache. RocksDB then reads and checks
+    // them as soon as it opens a table file.
     blocks.set_cache_index_and_filter_blocks(!verifying);
+
     let mut options = Options::default();
     options.set_block_based_table_factory(&blocks);
     options.set_compression_type(DBCompressionType::Lz4);
@@ -146,35 +159,37 @@ fn table_options(name: &str, cache: &Cache, verifying: bool) -> Options {
         .map(Table::name)
         .contains(&name)
     {
-        // Most rows that are looked for among those in memory are not there: request ids, pieces of
-        // returns.
+        // Most lookups in these tables are for rows that the memtable does not have, such as new
+        // request ids and parts of returns. A Bloom filter makes those misses cheap.
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_SHARE);
     }
 
     if verifying {
-        // Overwritten rows are stepped over one by one: a jump would leave blocks unread.
+        // Step over overwritten rows one by one, because a seek would leave blocks unread.
         options.set_max_sequential_skip_in_iterations(u64::MAX);
     }
 
     options
 }
 
-/// RocksDB reports a held lock as an I/O error that names its LOCK file.
+/// Converts an error from opening the database in `dir` into a [`StoreError`].
 fn open_error(dir: &Path, error: &rocksdb::Error) -> StoreError {
     let cause = error.to_string();
+
+    // RocksDB reports a held lock as an I/O error that names its LOCK file.
     if cause.contains("While lock file") || cause.contains("lock hold by current process") {
         return StoreError::Locked { path: dir.to_path_buf() };
     }
 
-    // Tables are only ever added.
+    // Tables are only ever added, so an unknown table was created by a newer build.
     if cause.contains("Column families not opened") {
         let tables = cause.rsplit(": ").next().unwrap_or_default();
         let what = format!("the database in {}", dir.display());
         return Newer::of(what, format!("the tables {tables}"), "none of these").into();
     }
 
-    // The directory itself is there: what it does not find is a file that its list of files names.
+    // The directory exists, so a missing file must be one that the database's manifest lists.
     if cause.starts_with("Corruption") || cause.contains("No such file or directory") {
         return StoreError::corrupt(format!("the database in {}", dir.display()), cause);
     }
@@ -183,6 +198,7 @@ fn open_error(dir: &Path, error: &rocksdb::Error) -> StoreError {
 }
 
 impl RocksKv {
+    /// Converts a RocksDB error into a [`StoreError`]. `doing` describes the failed operation.
     fn fail(&self, doing: &'static str, error: &rocksdb::Error) -> StoreError {
         let cause = error.to_string();
         if cause.starts_with("Corruption") {
@@ -201,12 +217,12 @@ impl RocksKv {
 }
 
 impl RocksKv {
-    /// A number that the database knows of itself; 0 if it does not tell.
+    /// Returns the database's integer property `name`, or 0 if it is unavailable.
     fn number(&self, name: &str) -> u64 {
         self.db.property_int_value(name).ok().flatten().unwrap_or(0)
     }
 
-    /// The same, summed over all tables.
+    /// Returns the sum of the integer property `name` over all tables that report it.
     fn sum(&self, name: &str) -> u64 {
         let families = self.kind.tables().iter().filter_map(|table| self.family(*table).ok());
         families
@@ -272,7 +288,7 @@ impl Kv for RocksKv {
         options.set_verify_checksums(true);
         options.fill_cache(false);
 
-        // A range that was removed would be jumped over, and its blocks left unread.
+        // Without this option, RocksDB would skip deleted ranges and leave their blocks unread.
         options.set_ignore_range_deletions(true);
         let mut rows = self.db.raw_iterator_cf_opt(self.family(table)?, options);
         rows.seek_to_first();
@@ -286,22 +302,21 @@ impl Kv for RocksKv {
 
         rows.status().map_err(|error| self.fail("reading", &error))?;
 
-        // What is not a row (filters, properties) is read when a table is opened, and passed over
-        // if it is bad: it is only counted. It does no harm here, but it must not travel.
-        match self
-            .counted
-            .as_ref()
-            .map_or(0, |counted| counted.get_ticker_count(Ticker::BlockChecksumMismatchCount))
-        {
-            0 => Ok(()),
-            bad => {
-                let what = format!("the database in {}", self.path.display());
-                Err(StoreError::corrupt(
-                    what,
-                    format!("{bad} blocks of its tables do not fit their checksums"),
-                ))
-            }
+        // RocksDB reads the blocks that hold no rows (filters, properties) when it opens a table
+        // file. If one is damaged, RocksDB only counts the mismatch and carries on. The damage is
+        // harmless here, but it must not be copied elsewhere.
+        let bad_blocks = self.counted.as_ref().map_or(0, |statistics| {
+            statistics.get_ticker_count(Ticker::BlockChecksumMismatchCount)
+        });
+        if bad_blocks > 0 {
+            let what = format!("the database in {}", self.path.display());
+            return Err(StoreError::corrupt(
+                what,
+                format!("{bad_blocks} blocks of its tables do not fit their checksums"),
+            ));
         }
+
+        Ok(())
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
@@ -347,9 +362,9 @@ impl Kv for RocksKv {
     }
 
     fn compact(&self, table: Table, span: &Span) -> Result<(), StoreError> {
-        // Dropping whole files (`delete_files_in_range`) would be cheaper and wrong: it may drop
-        // the file with a removal and keep an older one, which straddles the range's end, with the
-        // rows that were removed.
+        // Dropping whole files with `delete_files_in_range` would be cheaper, but wrong. It may
+        // drop the file that holds a tombstone and keep an older file that straddles the end of the
+        // range. The deleted rows in that older file would then reappear.
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         let start = span.start.as_slice();
@@ -370,7 +385,7 @@ impl Kv for RocksKv {
     }
 
     fn checkpoint(&self, into: &Path) -> Result<(), StoreError> {
-        // RocksDB flushes inside, all tables at one point.
+        // RocksDB flushes all tables atomically as part of creating the checkpoint.
         let made =
             Checkpoint::new(&self.db).and_then(|checkpoint| checkpoint.create_checkpoint(into));
         made.map_err(|error| self.fail("making a checkpoint", &error))?;

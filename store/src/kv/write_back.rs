@@ -1,12 +1,16 @@
-//! A write-back cache before a state instance: small batches gather in memory, and reach the engine
-//! as one.
+//! A write-back cache in front of a state instance. Small batches accumulate in memory and reach
+//! the engine as one large batch.
 //!
-//! Every call of apply overwrites the same few rows that say where it stands. The engine would keep
-//! each version, and a write costs it more than applying a small command. A state instance is
-//! durable only up to its last flush, so waiting here loses nothing.
+//! Every apply call overwrites the same few rows, which record the state machine's position. The
+//! engine would store each version of them, and an engine write costs more than applying a small
+//! command. Delaying writes loses nothing, because a state instance is only durable up to its last
+//! flush anyway.
 //!
-//! **Invariants.** Readers see every batch that was written. The engine gets whole batches, in
-//! their order, so it always stands between two of them. Once it has refused one, everything fails.
+//! # Invariants
+//!
+//! - Readers see every batch that was written.
+//! - The engine receives complete batches in order, so it never holds part of a batch.
+//! - After the engine has rejected a batch, all further reads and writes fail.
 
 use super::{Batch, Direction, Key, Kv, Op, Pressure, Span, Table, Visit};
 use crate::error::StoreError;
@@ -15,37 +19,45 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Bytes of keys and values that are kept: the engine takes them in a few milliseconds.
+/// The maximum size of the cached keys and values, in bytes. The engine can write this much in a
+/// few milliseconds.
 const BYTES_MAX: usize = 256 * 1024;
 
-/// Rows of a table that a visit looks through. With more, it drains the cache whether they concern
-/// it or not.
+/// The maximum number of a table's cached rows that a scan checks for overlap with its range. If
+/// there are more, the scan drains the cache to the engine without checking.
 const SEARCHED_ROWS_MAX: usize = 64;
 
-/// A state instance with its cache. Dropping it hands the rest to the engine.
+/// A state instance with a write-back cache. Dropping it writes the cached rows to the engine.
 pub(super) struct WriteBack {
     engine: Arc<dyn Kv>,
     cache: RwLock<Cache>,
 }
 
+/// The rows that have been written but not yet passed to the engine.
 #[derive(Default)]
 struct Cache {
-    /// The newest value of each row; `None` for one that was deleted.
+    /// The newest value of each cached row, by table. `None` marks a deleted row.
     tables: BTreeMap<Table, HashMap<Key, Option<Vec<u8>>>>,
+    /// The total size of the cached keys and values, in bytes.
     bytes: usize,
-    /// Why the engine lacks rows that are no longer here.
+    /// The error of a failed engine write. If set, some rows are in neither the cache nor the
+    /// engine.
     failure: Option<String>,
-    /// The directory of the instance, for errors.
+    /// The instance's directory, for error messages.
     dir: PathBuf,
 }
 
 impl Cache {
+    /// Fails if an earlier write to the engine has failed.
     fn check(&self) -> Result<(), StoreError> {
-        self.failure
-            .clone()
-            .map_or(Ok(()), |cause| Err(StoreError::engine("writing", &self.dir, cause)))
+        match &self.failure {
+            Some(cause) => Err(StoreError::engine("writing", &self.dir, cause.clone())),
+            None => Ok(()),
+        }
     }
 
+    /// Returns whether a row of `table` in `span` may be cached. If there are too many rows to
+    /// search, the result is `true`.
     fn may_have_row_in(&self, table: Table, span: &Span) -> bool {
         let Some(rows) = self.tables.get(&table) else { return false };
         rows.len() > SEARCHED_ROWS_MAX || rows.keys().any(|key| span.contains(key))
@@ -59,7 +71,8 @@ impl Cache {
         self.bytes -= replaced.as_ref().map_or(0, row_bytes);
     }
 
-    /// Hands everything to `engine`, in one batch with `later`.
+    /// Empties the cache by writing all its rows to `engine`, followed by the operations in
+    /// `later`, as a single batch.
     fn drain(
         &mut self,
         engine: &dyn Kv,
@@ -68,7 +81,7 @@ impl Cache {
         self.check()?;
         let mut batch = Batch::default();
         for (table, rows) in &mut self.tables {
-            // The engine inserts neighbours faster.
+            // The engine inserts rows faster when they are sorted.
             let mut rows: Vec<_> = rows.drain().collect();
             rows.sort_unstable_by(|(first, _), (second, _)| first.cmp(second));
 
@@ -95,13 +108,14 @@ impl WriteBack {
         Self { engine, cache: RwLock::new(Cache { dir: dir.into(), ..Cache::default() }) }
     }
 
+    /// Locks the cache for reading. Fails if an earlier write to the engine has failed.
     fn shared(&self) -> Result<RwLockReadGuard<'_, Cache>, StoreError> {
         let cache = self.cache.read();
         cache.check()?;
         Ok(cache)
     }
 
-    /// The engine, once it has every row.
+    /// Writes all cached rows to the engine, and returns the engine.
     fn drained(&self) -> Result<&dyn Kv, StoreError> {
         self.cache.write().drain(&*self.engine, [])?;
         Ok(&*self.engine)
@@ -133,6 +147,8 @@ impl Kv for WriteBack {
             match op {
                 Op::Put(table, key, value) => cache.set(table, key, Some(value)),
                 Op::Delete(table, key) => cache.set(table, key, None),
+                // The cache cannot represent a range deletion, so the rest of the batch goes to the
+                // engine.
                 Op::DeleteRange(..) => {
                     return cache.drain(&*self.engine, std::iter::once(op).chain(ops));
                 }
@@ -177,7 +193,7 @@ impl Kv for WriteBack {
 
 impl Drop for WriteBack {
     fn drop(&mut self) {
-        // What the engine refuses is applied again from the log.
+        // An error can be ignored, because the lost rows are applied again from the Raft log.
         let _ = self.drained();
     }
 }
@@ -203,22 +219,25 @@ mod tests {
         })
     }
 
-    /// Every row, read one by one: a visit would drain the cache.
+    /// Returns the value of every test key in both tables. Uses `get`, because a scan would drain
+    /// the cache.
     fn rows(kv: &dyn Kv) -> [[Option<Vec<u8>>; 4]; 2] {
         TABLES.map(|table| [0, 1, 2, 3].map(|key| kv.get(table, &[key]).expect("memory")))
     }
 
     #[test]
     fn rows_that_the_engine_refused_are_not_read_as_absent() -> Result<(), StoreError> {
-        let machine = MemoryEngine::new();
+        let disk = MemoryEngine::new();
         let dir = Path::new("state");
-        let engine = machine.open_state(dir)?;
+        let engine = disk.open_state(dir)?;
         let cached = WriteBack::new(Arc::clone(&engine), dir);
         let put =
             || cached.write(Batch { ops: vec![Op::Put(Table::Mine, [1][..].into(), vec![1])] });
         put()?;
-        machine.fail_writes(std::io::ErrorKind::StorageFull);
+
+        disk.fail_writes(std::io::ErrorKind::StorageFull);
         assert!(cached.flush().is_err());
+
         assert_eq!(engine.get(Table::Mine, &[1])?, None);
         assert!(cached.get(Table::Mine, &[1]).is_err());
         assert!(cached.scan(Table::Mine, &Span::between([0], [2]), Direction::Forward, 1).is_err());
@@ -228,21 +247,31 @@ mod tests {
 
     proptest! {
         #[test]
-        fn readers_see_every_batch_and_the_engine_only_whole_ones(steps in vec((vec(op(), 1..5), 0..8_usize), 1..12)) {
+        fn readers_see_every_batch_and_the_engine_only_whole_ones(
+            steps in vec((vec(op(), 1..5), 0..8_usize), 1..12)
+        ) {
             let open = || MemoryEngine::new().open_state(Path::new("state")).expect("memory");
-            let (plain, engine) = (open(), open());
+            let plain = open();
+            let engine = open();
             let cached = WriteBack::new(Arc::clone(&engine), Path::new("state"));
             let mut states = vec![rows(&*plain)];
+
+            // Write each batch both through the cache and to an uncached reference instance.
             for (ops, visited) in steps {
                 plain.write(Batch { ops: ops.clone() })?;
                 cached.write(Batch { ops })?;
                 states.push(rows(&*plain));
+
+                // Readers see the newest state. The engine may lag, but only by complete batches.
                 prop_assert!(rows(&cached) == rows(&*plain) && states.contains(&rows(&*engine)));
                 if let Some(table) = TABLES.get(visited) {
-                    let scan = |kv: &dyn Kv| kv.scan(*table, &Span::between([1], [3]), Direction::Forward, usize::MAX);
+                    let span = Span::between([1], [3]);
+                    let scan = |kv: &dyn Kv| kv.scan(*table, &span, Direction::Forward, usize::MAX);
                     prop_assert!(scan(&cached)? == scan(&*plain)?);
                 }
             }
+
+            // Dropping the cache writes the remaining rows to the engine.
             drop(cached);
             prop_assert!(rows(&*engine) == rows(&*plain));
         }

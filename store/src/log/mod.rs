@@ -1,27 +1,40 @@
-//! The replicated log on this machine's disk.
+//! This master's copy of the Raft log.
+//!
+//! The newest entries are cached in memory, in the *tail*. A change updates the tail immediately
+//! and is queued for a single writer, which writes everything in the queue as one *group* with one
+//! sync.
 //!
 //! ```text
 //!   append · truncate · purge · vote · committed          read
-//!        │  into the queue and the tail, at once            ▲ from the tail; from the disk what is older
+//!        │  updates the tail and joins the queue            ▲ from the tail, or else from disk
 //!        ▼                                                  │
-//!   one writer: drains the queue ─▶ one batch ─▶ one sync ─▶ calls back, in order
+//!   one writer: drains the queue ─▶ one batch ─▶ one sync ─▶ callbacks, in order
 //!                                                     └────▶ the durable mark
 //! ```
 //!
-//! **Invariants.** Indexes are contiguous from behind the purged position to [`Log::last`]. What is
-//! queued is visible to readers at once and durable when its callback has been called with `Ok`.
-//! Entries leave the tail only after they were written. Callbacks come in the order of the calls.
-//! Every entry, the vote and the positions carry a version and a CRC32C ([`crate::frame`]); one
-//! that does not fit is [`StoreError::Corrupt`], found when the log is opened.
+//! # Invariants
 //!
-//! Beside the log stands the durable mark ([`crate::mark`]): every synced group has a number, its
-//! generation, and a log that comes back behind its mark is corrupt. The mark is written after each
-//! group, and synced when the log pauses or after a few groups.
+//! - Indexes are contiguous from just after the purged position to [`Log::last`].
+//! - A queued change is visible to readers immediately. It is durable once its callback has been
+//!   called with `Ok`.
+//! - Entries are evicted from the tail only after they have been written.
+//! - Callbacks run in the order in which the changes were queued.
+//! - Every entry, the vote and the positions carry a version and a CRC32C ([`crate::frame`]). A
+//!   mismatch is reported as [`StoreError::Corrupt`] when the log is opened.
 //!
-//! **It refuses** to go on after a failed write or sync, because the disk's content is then
-//! unknown, or once any of this copy is suspect ([`StoreHealth`]): every callback gets an error
-//! from then on, and the master stops. A process that has not ended seconds after a failed write is
-//! aborted.
+//! # The durable mark
+//!
+//! A small file next to the log, the durable mark ([`crate::mark`]), records how far the log has
+//! been synced. Every synced group has a sequence number, called its generation. A log that is
+//! behind its mark when it is opened has lost writes and counts as corrupt. The mark is written
+//! after each group, and synced when the log is idle or after a few groups.
+//!
+//! # Failures
+//!
+//! The log stops accepting changes after a failed write or sync, because the disk's content is then
+//! unknown. It also stops once any part of this master's store is suspected to be corrupt
+//! ([`StoreHealth`]). From then on every callback gets an error, and the master shuts down. If the
+//! process is still running a few seconds after a failed write, it is aborted.
 
 mod size;
 mod writer;
@@ -45,52 +58,58 @@ use writer::{Op, Writer};
 
 pub(crate) use writer::parse_generation;
 
-/// Entries kept in memory, in bytes of their encoding: what followers that keep up still need, many
-/// times over.
+/// The maximum encoded size of the log entries cached in memory, in bytes. This is many times more
+/// than followers need as long as they keep up.
 const TAIL_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The same in entries. Small entries take several times their encoding, and memory that is used
-/// again costs no page faults.
+/// The maximum number of log entries cached in memory.
+///
+/// A byte limit is not enough, because a small entry takes several times its encoded size in
+/// memory. A small cache also reuses its memory, which avoids page faults.
 const TAIL_ENTRIES_MAX: usize = 8192;
 
-/// What the log keeps.
+/// An entry that can be stored in the Raft [`Log`].
 pub trait LogEntry: Clone + Send + Sync + 'static {
-    /// Its place in the log.
+    /// Returns the entry's log index.
     fn index(&self) -> u64;
-    /// Its bytes, without any protection of their own.
+    /// Encodes the entry. The log adds the checksum.
     fn encode(&self) -> Vec<u8>;
-    /// The inverse of [`LogEntry::encode`], or what is wrong with the bytes.
+    /// Decodes the output of [`LogEntry::encode`].
+    ///
+    /// Fails with a description of the problem if `bytes` is malformed.
     fn decode(bytes: &[u8]) -> Result<Self, String>;
-    /// If `bytes` are of a format that only a newer build reads: its version, and the newest that
-    /// this build reads.
+    /// Checks whether `bytes` is in a format that only a newer build can read.
+    ///
+    /// If so, returns the format version of `bytes` and the newest version that this build reads.
     fn newer(bytes: &[u8]) -> Option<(u8, u8)>;
 }
 
-/// Who writes and syncs.
+/// The choice of thread that writes and syncs the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlushBy {
-    /// One thread of the log's own, which takes what is waiting as one group.
+    /// A dedicated thread, which writes all queued changes as one group.
     Thread,
-    /// The calling thread, before the call returns. For the simulation: no threads, no order but
-    /// that of the calls.
+    /// The calling thread, before the call returns. The simulation uses this mode to stay
+    /// deterministic.
     Caller,
 }
 
-/// Called once, when a write is durable or has failed. Called from the log's thread: it must not
-/// block.
+/// A callback that is called once, when a log write has become durable or has failed. It runs on
+/// the log's writer thread, so it must not block.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// Where the log begins.
+/// The last entry that was purged from the log. The log begins just after this entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Purged {
-    /// Last index that is gone.
+    /// The index of the last purged entry.
     pub index: u64,
-    /// Its position, as the caller encoded it.
+    /// The Raft position of the last purged entry, as the caller encoded it.
     pub position: Vec<u8>,
 }
 
-/// A handle on the log; clones share it. The last one dropped ends the thread after it has written
-/// what is queued.
+/// A handle to the Raft log on disk. Clones share the same log.
+///
+/// When the last handle is dropped, the writer thread writes the queued changes and exits.
 pub struct Log<E: LogEntry> {
     writer: Arc<Writer<E>>,
 }
@@ -101,26 +120,33 @@ impl<E: LogEntry> Clone for Log<E> {
     }
 }
 
-/// What is known about the log in memory; the queue's effects are in it already.
+/// The in-memory part of the log: its bounds, the vote and a cache of the newest entries. It
+/// already reflects the changes that are still queued for writing.
 pub(crate) struct Tail<E> {
-    /// Contiguous, up to the last entry: the entry, its length, and the number of the queued
-    /// operation that brought it.
+    /// The cached entries, which are contiguous up to the last entry of the log. Each comes with
+    /// its encoded length and the sequence number of the queued operation that appended it.
     entries: VecDeque<(E, usize, u64)>,
+    /// The total encoded length of the cached entries, in bytes.
     bytes: usize,
     sizes: Sizes,
-    /// The first entry that is not purged, if `last` is there.
+    /// The index of the first entry that has not been purged. Only meaningful if `last` is set.
     begin: u64,
+    /// The index of the last entry, or `None` if the log is empty.
     last: Option<u64>,
     purged: Option<Purged>,
-    /// How often it was truncated.
+    /// The number of truncations so far. A reader compares it to detect a concurrent truncation.
     cuts: u64,
     vote: Option<Vec<u8>>,
     committed: Option<Vec<u8>>,
 }
 
 impl<E: LogEntry> Log<E> {
-    /// Opens (or makes) the log in `dir`, with its mark beside it, and checks every entry in it and
-    /// both against each other. What turns out to be corrupt, now or later, is noted in `health`.
+    /// Opens the log in `dir`, creating it and its durable mark if necessary. Verifies every entry,
+    /// and checks against the mark that no synced write has been lost. Any corruption that is
+    /// found, now or later, is recorded in `health`.
+    ///
+    /// Fails with [`StoreError::Corrupt`] if a check fails. Also fails if the log is already open
+    /// or was written by a newer build, or on an I/O error.
     pub fn open(
         engine: &dyn Engine,
         dir: &Path,
@@ -131,6 +157,7 @@ impl<E: LogEntry> Log<E> {
         health.noted(opened)
     }
 
+    /// Does the work of [`Log::open`], except for recording a failure in `health`.
     fn open_checked(
         engine: &dyn Engine,
         dir: &Path,
@@ -138,43 +165,51 @@ impl<E: LogEntry> Log<E> {
         health: &StoreHealth,
     ) -> Result<Self, StoreError> {
         let kv = engine.open_log(dir)?;
-        let (tail, standing) = Tail::load(kv.as_ref())?;
+        let (tail, log_summary) = Tail::load(kv.as_ref())?;
+
+        // The durable mark records how far the log was synced. A log that is behind it has lost
+        // writes.
         let path = dir.with_file_name(mark::FILE);
         let mark = match Mark::open(engine, &path)? {
             Some((mut mark, found)) => {
                 if !planted::is(Planted::DefaultWalRecovery) {
-                    found.row.check(&standing)?;
+                    found.row.check(&log_summary)?;
                 }
-                if found.torn.is_some() || found.row.generation < standing.generation {
-                    mark.write(&standing)?;
+
+                // Repair a mark that was half written or that lags behind the log.
+                if found.torn.is_some() || found.row.generation < log_summary.generation {
+                    mark.write(&log_summary)?;
                     mark.sync()?;
                 }
                 mark
             }
-            None if standing.is_empty() => Mark::create(engine, &path)?,
+            None if log_summary.is_empty() => Mark::create(engine, &path)?,
             None => return Err(mark::missing(&path)),
         };
 
-        Ok(Self { writer: Writer::start(kv, dir, tail, (mark, standing), flush, health)? })
+        Ok(Self { writer: Writer::start(kv, dir, tail, (mark, log_summary), flush, health)? })
     }
 
-    /// Adds entries behind the last one; `done` is called when they are durable. They are readable
-    /// at once.
+    /// Appends `entries` to the log. They are readable immediately, and `done` is called when they
+    /// are durable.
     ///
-    /// Entries that do not follow the last one (or the purged position) are refused through `done`.
+    /// `done` receives an error if the entries do not directly follow the last entry, or the purged
+    /// position if the log is empty.
     pub fn append(&self, entries: Vec<E>, done: Done) {
         let mut rows = Vec::with_capacity(entries.len());
         for entry in &entries {
             rows.push((entry.index(), frame::seal(&entry.encode())));
         }
 
+        // Reject the whole call if it would leave a gap or overwrite an entry.
         let mut queue = self.writer.lock();
         let mut last = queue.tail.end();
         for (index, _) in &rows {
             if last.is_some_and(|last| *index != last + 1) {
                 drop(queue);
                 let last = last.unwrap_or_default();
-                return done(Err(StoreError::Order { last, found: *index }.into()));
+                done(Err(StoreError::Order { last, found: *index }.into()));
+                return;
             }
             last = Some(*index);
         }
@@ -184,13 +219,18 @@ impl<E: LogEntry> Log<E> {
             queue.tail.push(entry, row.len(), number);
         }
 
+        // A planted bug, for testing the checkers, acknowledges some appends without writing them.
         let dropped = planted::is(Planted::FollowerAcksDroppedAppend) && number.is_multiple_of(16);
         let op = if dropped { Op::Nothing } else { Op::Append(rows) };
         self.writer.queue(queue, op, true, Some(done));
     }
 
-    /// Entries of `range` that there are, in order, at least one if there is any, then as many as
-    /// fit `bytes_max`.
+    /// Returns the existing entries in `range`, in order.
+    ///
+    /// Stops before the encoded entries exceed `bytes_max`, but always returns the first entry. A
+    /// concurrent purge or truncation may also shorten the result.
+    ///
+    /// Fails on an I/O error, or with [`StoreError::Corrupt`] if an entry is damaged or missing.
     pub fn read(
         &self,
         range: impl RangeBounds<u64>,
@@ -199,11 +239,12 @@ impl<E: LogEntry> Log<E> {
         self.writer.health().noted(self.read_checked(range, bytes_max))
     }
 
-    /// Whether reading from `index` on needs no disk.
+    /// Returns whether the entries from `index` on can be read from memory, without disk access.
     pub fn is_cached(&self, index: u64) -> bool {
         self.writer.lock().tail.first().is_some_and(|first| first <= index)
     }
 
+    /// Does the work of [`Log::read`], except for recording a failure in the store's health.
     fn read_checked(
         &self,
         range: impl RangeBounds<u64>,
@@ -220,28 +261,34 @@ impl<E: LogEntry> Log<E> {
             Bound::Unbounded => u64::MAX,
         };
 
-        let mut taken =
+        let mut collected =
             Taken { entries: Vec::new(), bytes: 0, bytes_max: bytes_max.unwrap_or(usize::MAX) };
-        let cuts = self.writer.lock().tail.cuts;
-        let (start, split, cached) = self.lock_and_split(start, end, taken.bytes_max);
-        if start < split {
-            self.read_disk(start, split, cuts, &mut taken)?;
-            if (taken.entries.len() as u64) < split - start {
-                return Ok(taken.entries);
+        let truncations = self.writer.lock().tail.cuts;
+        let (start, first_cached, cached) = self.lock_and_split(start, end, collected.bytes_max);
+
+        // Read the older entries from disk. If that stops early, the cached entries cannot be added
+        // without leaving a gap.
+        if start < first_cached {
+            self.read_disk(start, first_cached, truncations, &mut collected)?;
+            if (collected.entries.len() as u64) < first_cached - start {
+                return Ok(collected.entries);
             }
         }
 
         for (entry, len) in cached {
-            if taken.add(entry, len).is_break() {
+            if collected.add(entry, len).is_break() {
                 break;
             }
         }
 
-        Ok(taken.entries)
+        Ok(collected.entries)
     }
 
-    /// Clips `[start, end)` to what there is: where reading starts, where the tail takes over from
-    /// the disk, and what the tail has, up to `bytes_max`.
+    /// Clips the index range `[start, end)` to the existing entries, and splits it into a part on
+    /// disk and a cached part.
+    ///
+    /// Returns the first index to read, the index at which the cached part begins, and the cached
+    /// entries with their encoded lengths, up to `bytes_max` bytes.
     fn lock_and_split(
         &self,
         start: u64,
@@ -260,41 +307,51 @@ impl<E: LogEntry> Log<E> {
         let first = tail.first().unwrap_or(end);
         let split = first.clamp(start, end);
         let skipped = cast::saturating::<usize>(split - first.min(split));
+
+        // Copy cached entries up to the byte limit. The first entry is copied even if it is larger.
+        let mut cached = Vec::new();
         let mut bytes = 0_usize;
-        let fitting = tail.entries.iter().skip(skipped).take_while(|(entry, len, _)| {
+        for (entry, len, _) in tail.entries.iter().skip(skipped) {
             let fits = bytes == 0 || bytes.saturating_add(*len) <= bytes_max;
+            if !fits || entry.index() >= end {
+                break;
+            }
             bytes = bytes.saturating_add(*len);
-            fits && entry.index() < end
-        });
-        (start, split, fitting.map(|(entry, len, _)| (entry.clone(), *len)).collect())
+            cached.push((entry.clone(), *len));
+        }
+
+        (start, split, cached)
     }
 
-    /// Reads `[start, end)` from the disk.
-    /// `cuts`: how often the log had been truncated before the range was looked at.
+    /// Reads the entries `[start, end)` from disk into `collected`, until its byte limit is
+    /// reached.
+    ///
+    /// `truncations` is the log's truncation count from before the range was chosen. A missing
+    /// entry is reported as corruption, unless a concurrent truncation or purge explains it.
     fn read_disk(
         &self,
         start: u64,
         end: u64,
-        cuts: u64,
-        taken: &mut Taken<E>,
+        truncations: u64,
+        collected: &mut Taken<E>,
     ) -> Result<(), StoreError> {
         let span = Span::between(log_key(start), log_key(end));
         let mut next = start;
-        let mut wrong = None;
-        let mut full = false;
+        let mut failure = None;
+        let mut is_full = false;
 
-        // A purge or a truncation may have overtaken this read: then there is nothing to complain
-        // about.
-        let is_gone = |index: u64| {
+        // A concurrent purge or truncation may remove entries during this read. That is not
+        // corruption.
+        let was_removed = |index: u64| {
             let queue = self.writer.lock();
-            queue.tail.cuts != cuts
+            queue.tail.cuts != truncations
                 || queue.tail.purged.as_ref().is_some_and(|purged| purged.index >= index)
         };
 
         self.writer.kv().visit(Table::Log, &span, Direction::Forward, &mut |key, row| {
             let read = log_index(key).and_then(|index| {
                 if index != next {
-                    return if is_gone(next) { Ok(None) } else { Err(missing(next, index)) };
+                    return if was_removed(next) { Ok(None) } else { Err(missing(next, index)) };
                 }
                 Ok(Some((decode::<E>(index, row)?, row.len())))
             });
@@ -302,39 +359,43 @@ impl<E: LogEntry> Log<E> {
             match read {
                 Ok(Some((entry, len))) => {
                     next += 1;
-                    let flow = taken.add(entry, len);
-                    full = flow.is_break();
+                    let flow = collected.add(entry, len);
+                    is_full = flow.is_break();
                     flow
                 }
                 Ok(None) => ControlFlow::Break(()),
                 Err(error) => {
-                    wrong = Some(error);
+                    failure = Some(error);
                     ControlFlow::Break(())
                 }
             }
         })?;
 
-        if wrong.is_none() && next < end && !full && !is_gone(next) {
-            wrong = Some(missing(next, end));
+        // The scan must not run out of rows before the end of the range.
+        if failure.is_none() && next < end && !is_full && !was_removed(next) {
+            failure = Some(missing(next, end));
         }
 
-        wrong.map_or(Ok(()), Err)
+        failure.map_or(Ok(()), Err)
     }
 
-    /// The last entry; `None` if there is none behind the purged position.
+    /// Returns the last entry, or `None` if there is no entry after the purged position.
+    ///
+    /// Fails if the entry cannot be read from disk or is corrupt.
     pub fn last(&self) -> Result<Option<E>, StoreError> {
         let last = self.writer.lock().tail.last;
         let Some(last) = last else { return Ok(None) };
         Ok(self.read(last..=last, None)?.pop())
     }
 
-    /// The index of the last entry; `None` if there is none behind the purged position.
+    /// Returns the index of the last entry, or `None` if there is no entry after the purged
+    /// position.
     pub fn last_index(&self) -> Option<u64> {
         self.writer.lock().tail.last
     }
 
-    /// Removes every entry behind `index` (all of them for `None`), ordered with the appends around
-    /// it.
+    /// Removes every entry after `index`, or all entries if `index` is `None`. The removal is
+    /// written in order with the appends, and `done` is called when it is durable.
     pub fn truncate_after(&self, index: Option<u64>, done: Done) {
         let from = index.map_or(0, |index| index.saturating_add(1));
         let mut queue = self.writer.lock();
@@ -342,66 +403,74 @@ impl<E: LogEntry> Log<E> {
         self.writer.queue(queue, Op::Truncate { from }, true, Some(done));
     }
 
-    /// Removes every entry up to `upto` and remembers `position` as where the log begins. The
-    /// caller has a durable snapshot that covers it. May lie behind the last entry: the log is
-    /// empty then and goes on at `upto + 1`.
+    /// Removes every entry up to and including `upto`, and stores `position` as the last purged
+    /// position. `done` is called when the purge is durable.
+    ///
+    /// The caller must have a durable snapshot that covers these entries. If `upto` is beyond the
+    /// last entry, the log becomes empty and continues at `upto + 1`.
     pub fn purge(&self, upto: u64, position: Vec<u8>, done: Done) {
         let mut queue = self.writer.lock();
         if queue.tail.purged.as_ref().is_some_and(|purged| purged.index >= upto) {
-            return self.writer.queue(queue, Op::Nothing, false, Some(done));
+            self.writer.queue(queue, Op::Nothing, false, Some(done));
+            return;
         }
         queue.tail.purge(upto, position.clone());
         self.writer.queue(queue, Op::Purge { upto, position }, true, Some(done));
     }
 
-    /// Where the log begins.
+    /// Returns the last purged position, or `None` if the log has never been purged.
     pub fn purged(&self) -> Option<Purged> {
         self.writer.lock().tail.purged.clone()
     }
 
-    /// Keeps the vote; `done` is called when it is durable.
+    /// Stores the encoded Raft vote, and calls `done` when it is durable.
     ///
-    /// A vote longer than 1024 bytes is refused: the durable mark has no room for it.
+    /// `done` receives an error if the vote is longer than 1024 bytes, because it would not fit
+    /// into the log's durable mark.
     pub fn save_vote(&self, vote: Vec<u8>, done: Done) {
         if vote.len() > mark::VALUE_BYTES_MAX {
             let cause = format!("a vote of {} bytes, more than the durable mark takes", vote.len());
-            return done(Err(io::Error::new(io::ErrorKind::InvalidInput, cause)));
+            done(Err(io::Error::new(io::ErrorKind::InvalidInput, cause)));
+            return;
         }
         let mut queue = self.writer.lock();
         queue.tail.vote = Some(vote.clone());
         self.writer.queue(queue, Op::Vote(vote), true, Some(done));
     }
 
-    /// The vote that was saved last.
+    /// Returns the most recently saved Raft vote, if any.
     pub fn vote(&self) -> Option<Vec<u8>> {
         self.writer.lock().tail.vote.clone()
     }
 
-    /// Keeps the committed position. Not synced: it becomes durable with the next synced write, and
-    /// an older one is harmless.
+    /// Stores the encoded committed position without syncing it.
+    ///
+    /// The position becomes durable with the next synced write. Finding an older position after a
+    /// crash is harmless.
     pub fn save_committed(&self, committed: Vec<u8>) {
         let mut queue = self.writer.lock();
         queue.tail.committed = Some(committed.clone());
         self.writer.queue(queue, Op::Committed(committed), false, None);
     }
 
-    /// The committed position that was saved last.
+    /// Returns the most recently saved committed position, if any.
     pub fn committed(&self) -> Option<Vec<u8>> {
         self.writer.lock().tail.committed.clone()
     }
 
-    /// How the disk's instance keeps up with what is appended.
+    /// Returns how far the log's storage engine is lagging behind its writes.
     pub fn pressure(&self) -> Pressure {
         self.writer.kv().pressure()
     }
 
-    /// How many groups have been synced so far: beside the number of appends it tells how well they
-    /// share their syncs.
+    /// Returns the number of group syncs so far. Comparing it with the number of appends shows how
+    /// well appends are being batched.
     pub fn syncs(&self) -> u64 {
         self.writer.lock().syncs
     }
 }
 
+/// Decodes the stored row of log entry `index`, verifying its checksum, format and index.
 fn decode<E: LogEntry>(index: u64, row: &[u8]) -> Result<E, StoreError> {
     let corrupt = |cause: String| StoreError::corrupt(format!("log entry {index}"), cause);
     let body = frame::open_of(format!("log entry {index}"), row)?;
@@ -416,6 +485,8 @@ fn decode<E: LogEntry>(index: u64, row: &[u8]) -> Result<E, StoreError> {
     Ok(entry)
 }
 
+/// Returns the corruption error for a gap in the log, where entry `next` was found instead of
+/// `index`.
 fn missing(index: u64, next: u64) -> StoreError {
     StoreError::corrupt(
         format!("log entry {index}"),
@@ -423,7 +494,7 @@ fn missing(index: u64, next: u64) -> StoreError {
     )
 }
 
-/// Entries on their way to a reader.
+/// The entries that a log read has collected so far, with the read's limit in bytes.
 struct Taken<E> {
     entries: Vec<E>,
     bytes: usize,
@@ -431,7 +502,8 @@ struct Taken<E> {
 }
 
 impl<E> Taken<E> {
-    /// Takes `entry` if it fits or is the first.
+    /// Adds `entry`, whose encoded length is `len`. Returns `Break` without adding it if it would
+    /// exceed the byte limit. The first entry is always added.
     fn add(&mut self, entry: E, len: usize) -> ControlFlow<()> {
         if !self.entries.is_empty() && self.bytes.saturating_add(len) > self.bytes_max {
             return ControlFlow::Break(());
@@ -443,16 +515,19 @@ impl<E> Taken<E> {
 }
 
 impl<E: LogEntry> Tail<E> {
-    /// Reads the positions and checks every entry: its frame, its content, and that none is
-    /// missing.
+    /// Loads the in-memory part of the log from disk. Also returns a summary of the log, for
+    /// comparison with the durable mark.
+    ///
+    /// Fails with [`StoreError::Corrupt`] if any entry has a bad checksum, cannot be decoded or is
+    /// missing. Also fails on an I/O error or if a newer build wrote the log.
     pub(crate) fn load(kv: &dyn Kv) -> Result<(Self, MarkRow), StoreError> {
-        let meta = |name: &str| -> Result<Option<Vec<u8>>, StoreError> {
+        let read_meta = |name: &str| -> Result<Option<Vec<u8>>, StoreError> {
             let row = kv.get(Table::LogMeta, &table::key(&[name.as_bytes()]))?;
             let what = || format!("the log's record of {name:?}");
             row.map(|row| frame::open_of(what(), &row).map(<[u8]>::to_vec)).transpose()
         };
 
-        let purged = meta(writer::PURGED)?.map(|row| split_purged(&row)).transpose()?;
+        let purged = read_meta(writer::PURGED)?.map(|row| split_purged(&row)).transpose()?;
         let mut tail = Self {
             entries: VecDeque::new(),
             bytes: 0,
@@ -460,13 +535,14 @@ impl<E: LogEntry> Tail<E> {
             begin: 0,
             last: None,
             cuts: 0,
-            vote: meta(writer::VOTE)?,
-            committed: meta(writer::COMMITTED)?,
+            vote: read_meta(writer::VOTE)?,
+            committed: read_meta(writer::COMMITTED)?,
             purged,
         };
 
-        let generation = meta(writer::GENERATION)?.map(|row| parse_generation(&row)).transpose()?;
-        let mut standing = MarkRow {
+        let generation =
+            read_meta(writer::GENERATION)?.map(|row| parse_generation(&row)).transpose()?;
+        let mut log_summary = MarkRow {
             generation: generation.unwrap_or(0),
             vote: tail.vote.clone(),
             last: None,
@@ -474,7 +550,8 @@ impl<E: LogEntry> Tail<E> {
             committed: tail.committed.clone(),
         };
 
-        let mut wrong = None;
+        // Verify every entry and check that there are no gaps. Only the newest entries stay cached.
+        let mut failure = None;
         kv.visit(Table::Log, &Span::all(), Direction::Forward, &mut |key, row| {
             let read = log_index(key).and_then(|index| Ok((index, decode::<E>(index, row)?)));
             let checked = read.and_then(|(index, entry)| match tail.end() {
@@ -484,35 +561,38 @@ impl<E: LogEntry> Tail<E> {
 
             match checked {
                 Ok(entry) => {
-                    standing.last = Some((entry.index(), frame::checksum_of(row)));
+                    log_summary.last = Some((entry.index(), frame::checksum_of(row)));
                     tail.push(entry, row.len(), 0);
                     tail.evict(0);
                     ControlFlow::Continue(())
                 }
                 Err(error) => {
-                    wrong = Some(error);
+                    failure = Some(error);
                     ControlFlow::Break(())
                 }
             }
         })?;
 
-        wrong.map_or(Ok((tail, standing)), Err)
+        failure.map_or(Ok((tail, log_summary)), Err)
     }
 
-    /// The first entry there is.
+    /// Returns the index of the log's first entry, or `None` if the log is empty.
     pub(crate) fn begin(&self) -> Option<u64> {
         self.last.map(|_| self.begin)
     }
 
-    /// The last index there is or was.
+    /// Returns the index of the last entry, or the last purged index if the log is empty.
     fn end(&self) -> Option<u64> {
         self.last.or(self.purged.as_ref().map(|purged| purged.index))
     }
 
+    /// Returns the index of the oldest cached entry.
     fn first(&self) -> Option<u64> {
         self.entries.front().map(|(entry, ..)| entry.index())
     }
 
+    /// Appends `entry` to the cache. `len` is its encoded length, and `number` is the sequence
+    /// number of the queued operation that writes it.
     fn push(&mut self, entry: E, len: usize, number: u64) {
         if self.last.is_none() {
             self.begin = entry.index();
@@ -523,8 +603,10 @@ impl<E: LogEntry> Tail<E> {
         self.entries.push_back((entry, len, number));
     }
 
-    /// Drops the oldest entries that are on the disk (their operation is at most `written`) until
-    /// the rest fits.
+    /// Evicts the oldest entries until the cache is within its limits.
+    ///
+    /// `written` is the sequence number of the last operation that has been written to disk.
+    /// Entries from later operations are never evicted.
     fn evict(&mut self, written: u64) {
         while self.entries.len() > TAIL_ENTRIES_MAX
             || (self.bytes > TAIL_BYTES_MAX && self.entries.len() > 1)
@@ -537,6 +619,7 @@ impl<E: LogEntry> Tail<E> {
         }
     }
 
+    /// Removes the entries with index `from` and higher.
     fn truncate(&mut self, from: u64) {
         self.cuts += 1;
         self.sizes.truncate(from);
@@ -547,6 +630,7 @@ impl<E: LogEntry> Tail<E> {
         self.last = self.last.filter(|_| from > self.begin).map(|last| last.min(from - 1));
     }
 
+    /// Removes the entries up to and including `upto`, and records the purged position.
     fn purge(&mut self, upto: u64, position: Vec<u8>) {
         while let Some((_, len, _)) = self.entries.pop_front_if(|(entry, ..)| entry.index() <= upto)
         {
@@ -560,6 +644,9 @@ impl<E: LogEntry> Tail<E> {
     }
 }
 
+/// Decodes the stored purged position, which is an 8-byte index followed by the Raft position.
+///
+/// Fails with [`StoreError::Corrupt`] if the row is too short.
 pub(crate) fn split_purged(row: &[u8]) -> Result<Purged, StoreError> {
     let (index, position) = row
         .split_first_chunk::<8>()

@@ -1,6 +1,8 @@
-//! How large the log is: where snapshots are due by bytes, and how far back it may reach.
+//! Tracks the approximate size of the log in bytes. The size determines when a snapshot is due and
+//! how many old entries are retained.
 //!
-//! Exact to a step ([`STEP_BYTES`]): one number is kept for each, not one for each entry.
+//! The tracker stores one sample per [`STEP_BYTES`] instead of one per entry, so its results are
+//! only accurate to one such step.
 
 use super::{Log, LogEntry};
 use crate::error::StoreError;
@@ -8,27 +10,30 @@ use crate::kv::{Span, Table};
 use crate::table::log_key;
 use std::collections::VecDeque;
 
-/// Bytes between two marks.
+/// The minimum distance between two size samples, in bytes of log entries.
 const STEP_BYTES: u64 = 1024 * 1024;
 
-/// Bytes that were purged before the disk is asked to give them back: table files are a little
-/// larger, and the write-ahead log twice that.
+/// The amount of purged log data at which a compaction becomes worthwhile, in bytes. The table
+/// files on disk are a little larger than this, and the write-ahead log is twice as large.
 const RECLAIM_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Lengths of the entries, by steps.
+/// The approximate size of the log, tracked as a running total that is sampled every
+/// [`STEP_BYTES`].
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
-    /// Index and the bytes of all entries up to it that ever were: at least a step apart.
+    /// Samples of `total`, oldest first, each with the log index at which it was taken. Samples are
+    /// at least [`STEP_BYTES`] apart.
     marks: VecDeque<(u64, u64)>,
-    /// Bytes of all entries that ever were.
+    /// The total size of all appended entries, including purged ones, in bytes.
     total: u64,
-    /// Of these, what is purged.
+    /// The part of `total` that has been purged, in bytes.
     purged: u64,
-    /// Of these, what the disk was asked to give back.
+    /// The part of `purged` for which a compaction has been requested, in bytes.
     reclaimed: u64,
 }
 
 impl Sizes {
+    /// Counts an appended entry of `len` bytes.
     pub(super) fn push(&mut self, index: u64, len: usize) {
         self.total += len as u64;
         let last = self.marks.back().map_or(self.purged, |(_, sum)| *sum);
@@ -37,16 +42,18 @@ impl Sizes {
         }
     }
 
+    /// Discounts the entries with index `from` and higher.
     pub(super) fn truncate(&mut self, from: u64) {
-        let mut cut = false;
+        let mut removed_sample = false;
         while self.marks.pop_back_if(|(index, _)| *index >= from).is_some() {
-            cut = true;
+            removed_sample = true;
         }
-        if cut {
+        if removed_sample {
             self.total = self.marks.back().map_or(self.purged, |(_, sum)| *sum);
         }
     }
 
+    /// Discounts the entries up to and including `upto`. `is_empty` means that no entry is left.
     pub(super) fn purge(&mut self, upto: u64, is_empty: bool) {
         while let Some((_, sum)) = self.marks.pop_front_if(|(index, _)| *index <= upto) {
             self.purged = sum;
@@ -57,10 +64,12 @@ impl Sizes {
         }
     }
 
+    /// Returns the approximate size of the entries that have not been purged, in bytes.
     fn bytes(&self) -> u64 {
         self.total - self.purged
     }
 
+    /// Returns the approximate size of the entries after `index`, in bytes.
     fn bytes_after(&self, index: u64) -> u64 {
         let before = self.marks.partition_point(|(mark, _)| *mark <= index);
         let sum = before
@@ -70,6 +79,8 @@ impl Sizes {
         self.total - sum
     }
 
+    /// Returns the index up to which to purge so that about `bytes` remain, or 0 if the log is not
+    /// larger than that.
     fn index_leaving(&self, bytes: u64) -> u64 {
         if self.bytes() <= bytes {
             return 0;
@@ -78,7 +89,8 @@ impl Sizes {
         enough.or(self.marks.back()).map_or(0, |(index, _)| *index)
     }
 
-    /// Whether enough was purged for the disk to be asked; it counts as asked from here on.
+    /// Returns whether enough data has been purged to justify a compaction. If so, that data counts
+    /// as reclaimed from now on.
     fn take_reclaim(&mut self) -> bool {
         let is_due = self.purged - self.reclaimed >= RECLAIM_BYTES;
         if is_due {
@@ -89,24 +101,28 @@ impl Sizes {
 }
 
 impl<E: LogEntry> Log<E> {
-    /// About how many bytes its entries have.
+    /// Returns the approximate size of the log's entries, in bytes.
     pub fn bytes(&self) -> u64 {
         self.writer.lock().tail.sizes.bytes()
     }
 
-    /// About how many bytes the entries behind `index` have.
+    /// Returns the approximate size of the entries after `index`, in bytes.
     pub fn bytes_after(&self, index: u64) -> u64 {
         self.writer.lock().tail.sizes.bytes_after(index)
     }
 
-    /// Up to which entry it may be purged so that about `bytes` stay; 0 if it has no more than
-    /// that.
+    /// Returns the index up to which the log can be purged so that about `bytes` remain. Returns 0
+    /// if the log is not larger than that.
     pub fn index_leaving(&self, bytes: u64) -> u64 {
         self.writer.lock().tail.sizes.index_leaving(bytes)
     }
 
-    /// Gives the disk back what purged entries took, once that is worth it. Takes a while: not for
-    /// a thread that must not wait. Whether there was anything to give back.
+    /// Frees the disk space of purged entries by compacting the log, if enough has been purged to
+    /// make that worthwhile. Returns whether a compaction ran.
+    ///
+    /// This call can block for a long time.
+    ///
+    /// Fails if the storage engine cannot compact the log.
     pub fn reclaim(&self) -> Result<bool, StoreError> {
         let span = {
             let mut queue = self.writer.lock();
@@ -128,7 +144,7 @@ impl<E: LogEntry> Log<E> {
 mod tests {
     use super::*;
 
-    /// Entries 1 to `last` of a quarter of a step each.
+    /// Returns a tracker for the entries 1 to `last`, each a quarter of [`STEP_BYTES`] long.
     fn sizes(last: u64) -> Sizes {
         let mut sizes = Sizes::default();
         (1..=last).for_each(|index| sizes.push(index, 256 * 1024));

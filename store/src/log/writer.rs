@@ -1,5 +1,8 @@
-//! The log's writer: a queue of operations, taken in groups, each group one batch and at most one
-//! sync. It answers the callers of a group first, and writes the durable mark then.
+//! The writer of the Raft log, which implements group commit.
+//!
+//! The writer takes all queued operations as one *group* and writes them as one batch, with at most
+//! one sync. It then runs the group's callbacks. Only after that does it update the durable mark,
+//! the file that records how far the log has been synced.
 
 use super::{Done, FlushBy, LogEntry, Tail};
 use crate::error::StoreError;
@@ -17,109 +20,124 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How long a process may live on after its log has failed: its ordinary end takes a second or two.
+/// The time that the process has to exit after a log write has failed, before it is aborted. A
+/// normal shutdown takes a second or two.
 const LAST_WAIT: Duration = Duration::from_secs(10);
 
-/// Groups after which the mark is synced although the log does not pause. A sync of the mark costs
-/// as much as one of a group.
+/// The number of group writes after which the durable mark is synced even though the log is not
+/// idle. Syncing the mark costs as much as syncing a group of log writes.
 const UNSYNCED_MARKS_MAX: u32 = 16;
 
-/// A pause of the log after which the mark is synced: longer than the steps of one job lie apart.
+/// The idle time of the log after which the durable mark is synced. This is longer than the gaps
+/// between the log entries of one job.
 const MARK_SYNC_AFTER: Duration = Duration::from_millis(5);
 
-/// Name of the vote's record.
+/// The name of the `LogMeta` row that holds the Raft vote.
 pub(super) const VOTE: &str = "vote";
-/// Name of the committed position's record.
+/// The name of the `LogMeta` row that holds the committed position.
 pub(super) const COMMITTED: &str = "committed";
-/// Name of the generation's record.
+/// The name of the `LogMeta` row that holds the generation, which counts the log's synced groups.
 pub(super) const GENERATION: &str = "generation";
-/// Name of the purged position's record.
+/// The name of the `LogMeta` row that holds the last purged position.
 pub(super) const PURGED: &str = "purged";
 
-/// One queued change.
+/// A change to the log that is queued for the writer.
 pub(super) enum Op {
-    /// Framed entries by index.
+    /// Appends entries, each given as its index and its encoded row with checksum.
     Append(Vec<(u64, Vec<u8>)>),
-    /// Entries from `from` on go.
+    /// Removes the entries with index `from` and higher.
     Truncate { from: u64 },
-    /// Entries up to `upto` go.
+    /// Removes the entries up to and including `upto`, and stores the purged `position`.
     Purge { upto: u64, position: Vec<u8> },
-    /// The vote.
+    /// Stores the Raft vote.
     Vote(Vec<u8>),
-    /// The committed position.
+    /// Stores the committed position.
     Committed(Vec<u8>),
-    /// Nothing to write, but the callback waits for its turn.
+    /// Writes nothing, but keeps a callback in order with those of the other operations.
     Nothing,
 }
 
+/// A log operation that is waiting to be written.
 struct Queued {
     op: Op,
+    /// The operation's sequence number.
     number: u64,
+    /// Whether the operation must be synced before its callback runs.
     synced: bool,
     done: Option<Done>,
 }
 
 impl Queued {
-    /// Whether a caller waits for it; the committed position is worth no group of its own.
+    /// Returns whether a caller is waiting for this operation. Saving the committed position has no
+    /// waiting caller, so it does not justify a write of its own.
     fn is_work(&self) -> bool {
         self.synced || self.done.is_some()
     }
 }
 
-/// What callers and the thread share.
+/// The log's mutable state, which callers and the writer thread share under one lock.
 pub(super) struct Queue<E> {
     pub(super) tail: Tail<E>,
+    /// The number of group syncs so far.
     pub(super) syncs: u64,
     waiting: Vec<Queued>,
+    /// The sequence number of the most recently queued operation.
     number: u64,
+    /// Whether the last handle was dropped, so that the thread should exit once the queue is empty.
     closing: bool,
-    /// The thread has nothing to do and has to be woken.
+    /// Whether the writer thread is idle and must be woken for new work.
     sleeping: bool,
-    /// A write failed: nothing is written any more.
+    /// Whether a write has failed. If so, all further operations are rejected.
     broken: bool,
 }
 
 impl<E> Queue<E> {
-    /// The number of the operation that is queued next.
+    /// Returns the sequence number that the next queued operation will get.
     pub(super) fn next_number(&self) -> u64 {
         self.number + 1
     }
 
-    /// Whether a caller waits for any queued operation.
+    /// Returns whether a caller is waiting for any queued operation.
     fn has_work(&self) -> bool {
         self.waiting.iter().any(Queued::is_work)
     }
 }
 
+/// Everything that the writer thread needs to write the log. The log's handles share it.
 struct Shared<E> {
     kv: Arc<dyn Kv>,
     dir: PathBuf,
     health: StoreHealth,
-    /// What the mark will say when the next group is synced; the thread that writes a group holds
-    /// it.
+    /// The summary of the log that goes into the durable mark after the next sync. The thread that
+    /// writes a group holds this lock meanwhile.
     standing: Mutex<MarkRow>,
     mark: Mutex<Mark>,
     queue: Mutex<Queue<E>>,
     wake: Condvar,
 }
 
-/// Owns the thread, if there is one.
+/// The writer of the Raft log. It owns the writer thread, unless callers write synchronously.
 pub(super) struct Writer<E: LogEntry> {
     shared: Arc<Shared<E>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl<E: LogEntry> Writer<E> {
-    /// `marked` is the mark, and what it says by now: where the log stands.
+    /// Creates the writer, and spawns its thread if `flush` is [`FlushBy::Thread`].
+    ///
+    /// `mark_and_summary` is the open durable mark together with a summary of the log's current
+    /// content.
+    ///
+    /// Fails if the thread cannot be spawned.
     pub(super) fn start(
         kv: Arc<dyn Kv>,
         dir: &Path,
         tail: Tail<E>,
-        marked: (Mark, MarkRow),
+        mark_and_summary: (Mark, MarkRow),
         flush: FlushBy,
         health: &StoreHealth,
     ) -> Result<Arc<Self>, StoreError> {
-        let (mark, standing) = marked;
+        let (mark, log_summary) = mark_and_summary;
         let queue = Queue {
             tail,
             syncs: 0,
@@ -135,7 +153,7 @@ impl<E: LogEntry> Writer<E> {
             dir: dir.into(),
             health: health.clone(),
             mark: Mutex::new(mark),
-            standing: Mutex::new(standing),
+            standing: Mutex::new(log_summary),
             queue: Mutex::new(queue),
             wake: Condvar::new(),
         });
@@ -147,7 +165,7 @@ impl<E: LogEntry> Writer<E> {
                     let shared = shared.clone();
                     let spawned =
                         std::thread::Builder::new().name("log-writer".into()).spawn(move || {
-                            // Everything that is committed waits for this thread of a majority.
+                            // Every Raft commit waits for this thread on a majority of masters.
                             raise_priority();
                             if let Err(error) = shared.run() {
                                 shared.end(&error);
@@ -175,31 +193,38 @@ impl<E: LogEntry> Writer<E> {
         self.shared.queue.lock()
     }
 
-    /// Queues `op`. The caller has put its effect into the tail under the same lock.
+    /// Queues `op` for writing, or writes it immediately if there is no writer thread.
+    ///
+    /// The caller must already have applied `op` to the in-memory tail, under the lock that it
+    /// passes as `queue`. With `needs_sync`, the write is synced before `done` is called. If the
+    /// log has failed, `done` receives an error immediately.
     pub(super) fn queue(
         &self,
         mut queue: MutexGuard<'_, Queue<E>>,
         op: Op,
-        synced: bool,
+        needs_sync: bool,
         done: Option<Done>,
     ) {
         if queue.broken || self.shared.health.is_lost() {
             drop(queue);
-            return done.into_iter().for_each(|done| done(Err(StoreError::Broken.into())));
+            if let Some(done) = done {
+                done(Err(StoreError::Broken.into()));
+            }
+            return;
         }
 
         queue.number += 1;
         let number = queue.number;
-        let queued = Queued { op, number, synced, done };
-        let is_work = queued.is_work();
+        let queued = Queued { op, number, synced: needs_sync, done };
+        let is_awaited = queued.is_work();
         queue.waiting.push(queued);
 
         if self.thread.is_some() {
-            // What no caller waits for goes with the next group; a thread that is at work looks
-            // again by itself.
-            let wakes = is_work && std::mem::take(&mut queue.sleeping);
+            // Wake the thread only if it is asleep and a caller is waiting. Other operations go
+            // with the next group, and a busy thread checks the queue again by itself.
+            let should_wake = is_awaited && std::mem::take(&mut queue.sleeping);
             drop(queue);
-            if wakes {
+            if should_wake {
                 self.shared.wake.notify_one();
             }
             return;
@@ -208,8 +233,8 @@ impl<E: LogEntry> Writer<E> {
         let group = std::mem::take(&mut queue.waiting);
         drop(queue);
 
-        // A failure reaches the caller through its callback; without one (the committed position)
-        // there is nothing to lose.
+        // A failure reaches the caller through its callback. Only the committed position has no
+        // callback, and losing that is harmless.
         let _ = self.shared.write(group).and_then(|()| self.shared.with_mark(Mark::sync));
     }
 }
@@ -220,8 +245,8 @@ impl<E: LogEntry> Drop for Writer<E> {
         self.lock().closing = true;
         self.shared.wake.notify_one();
 
-        // The last handle may die inside a callback, on the thread itself, which then ends on its
-        // own.
+        // The last handle may be dropped inside a callback, on the writer thread itself. That
+        // thread cannot join itself, and exits on its own.
         if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
             tracing::error!("the log's thread ended by a panic");
         }
@@ -229,8 +254,10 @@ impl<E: LogEntry> Drop for Writer<E> {
 }
 
 impl<E: LogEntry> Shared<E> {
-    /// The thread: takes everything that waits as one group, until the log is closed and nothing
-    /// waits.
+    /// Runs the writer thread, which repeatedly writes all queued operations as one group. Returns
+    /// when the log is closing and the queue is empty.
+    ///
+    /// Fails as soon as a write or sync fails.
     fn run(&self) -> Result<(), StoreError> {
         let is_idle = |queue: &mut Queue<E>| {
             queue.sleeping = !queue.has_work() && !queue.closing;
@@ -241,6 +268,7 @@ impl<E: LogEntry> Shared<E> {
             let mut queue = self.queue.lock();
             self.wake.wait_while_for(&mut queue, is_idle, MARK_SYNC_AFTER);
 
+            // Use a pause in the writes to sync the durable mark, then sleep until there is work.
             if is_idle(&mut queue) {
                 drop(queue);
                 self.with_mark(Mark::sync)?;
@@ -250,6 +278,8 @@ impl<E: LogEntry> Shared<E> {
 
             let group = std::mem::take(&mut queue.waiting);
             drop(queue);
+
+            // The queue can only be empty here if the log is closing.
             if group.is_empty() {
                 return self.with_mark(Mark::sync);
             }
@@ -258,17 +288,20 @@ impl<E: LogEntry> Shared<E> {
         }
     }
 
-    /// The end of the thread after a failed write. All waiting and later callers get the error, so
-    /// that the Raft core stops and the process ends in its ordinary way, with its message and exit
-    /// code. Only a process that goes on without a log is killed here, and says why first. `exit`
-    /// is no choice: it runs the engine's destructors while other threads use it.
+    /// Shuts the writer thread down after a failed write.
+    ///
+    /// All waiting and later callers get an error. That stops the Raft core, and the process then
+    /// exits normally with its message and exit code. If the log has not been closed within
+    /// [`ABORT_TIMEOUT`], this function prints the reason and aborts the process. It cannot use
+    /// `exit`, which would run the storage engine's destructors while other threads still use the
+    /// engine.
     fn end(&self, error: &StoreError) {
         let mut queue = self.queue.lock();
-        let left = std::mem::take(&mut queue.waiting);
+        let unwritten = std::mem::take(&mut queue.waiting);
         drop(queue);
-        left.into_iter()
-            .filter_map(|queued| queued.done)
-            .for_each(|done| done(Err(StoreError::Broken.into())));
+        for done in unwritten.into_iter().filter_map(|queued| queued.done) {
+            done(Err(StoreError::Broken.into()));
+        }
 
         let mut queue = self.queue.lock();
         self.wake.wait_while_for(&mut queue, |queue| !queue.closing, LAST_WAIT);
@@ -283,10 +316,13 @@ impl<E: LogEntry> Shared<E> {
         }
     }
 
-    /// Writes and syncs one group and calls back, in order.
+    /// Writes a group of operations as one batch, runs their callbacks in order, and then updates
+    /// the durable mark.
+    ///
+    /// If the write fails, every callback gets the error and the log is marked as broken.
     fn write(&self, group: Vec<Queued>) -> Result<(), StoreError> {
-        let number = group.last().map_or(0, |queued| queued.number);
-        let synced = group.iter().any(|queued| queued.synced);
+        let last_number = group.last().map_or(0, |queued| queued.number);
+        let needs_sync = group.iter().any(|queued| queued.synced);
         let mut ops = Vec::with_capacity(group.len());
         let mut callbacks = Vec::with_capacity(group.len());
         for queued in group {
@@ -294,32 +330,38 @@ impl<E: LogEntry> Shared<E> {
             callbacks.extend(queued.done);
         }
 
-        let unmarked = match self.put_down(ops, synced) {
-            Ok(unmarked) => unmarked,
+        let new_mark_row = match self.put_down(ops, needs_sync) {
+            Ok(new_mark_row) => new_mark_row,
             Err(error) => {
-                let text = self.fail(&error);
-                callbacks
-                    .into_iter()
-                    .for_each(|done| done(Err(std::io::Error::other(text.clone()))));
+                let message = self.fail(&error);
+                for done in callbacks {
+                    done(Err(std::io::Error::other(message.clone())));
+                }
                 return Err(error);
             }
         };
 
+        // The group's entries are on disk now, so the cache may evict them.
         {
             let mut queue = self.queue.lock();
-            queue.syncs += u64::from(synced);
-            queue.tail.evict(number);
+            queue.syncs += u64::from(needs_sync);
+            queue.tail.evict(last_number);
         }
 
-        callbacks.into_iter().for_each(|done| done(Ok(())));
-        let Some(row) = unmarked else { return Ok(()) };
+        for done in callbacks {
+            done(Ok(()));
+        }
+
+        // Update the durable mark last, so that callers do not wait for it.
+        let Some(row) = new_mark_row else { return Ok(()) };
         self.with_mark(|mark| {
             mark.write(&row)?;
             if mark.unsynced() < UNSYNCED_MARKS_MAX { Ok(()) } else { mark.sync() }
         })
     }
 
-    /// Writes or syncs the mark. If that fails the log stops as well: the same disk holds both.
+    /// Runs `change`, which writes or syncs the durable mark. If it fails, the log is marked as
+    /// broken too, because both are on the same disk.
     fn with_mark(
         &self,
         change: impl FnOnce(&mut Mark) -> Result<(), StoreError>,
@@ -330,33 +372,40 @@ impl<E: LogEntry> Shared<E> {
         })
     }
 
-    /// Nothing is written any more. Returns what the error says.
+    /// Marks the log as broken, so that nothing more is written, and records `error` in the store's
+    /// health. Returns the error's message.
     fn fail(&self, error: &StoreError) -> String {
         self.queue.lock().broken = true;
         self.health.fail(error);
         error.to_string()
     }
 
-    /// Writes one group and, if any of it asks for that, waits for the disk. Returns what is still
-    /// to be marked.
-    fn put_down(&self, ops: Vec<Op>, synced: bool) -> Result<Option<MarkRow>, StoreError> {
-        let mut standing = self.standing.lock();
-        let early =
-            (synced && planted::is(Planted::AcknowledgeBeforeFsync)).then(|| standing.clone());
-        if early.is_some() {
+    /// Writes `ops` to the storage engine as one batch, and syncs it if `needs_sync` is set.
+    ///
+    /// Returns the row that the caller must write to the durable mark, or `None` if nothing was
+    /// synced.
+    fn put_down(&self, ops: Vec<Op>, needs_sync: bool) -> Result<Option<MarkRow>, StoreError> {
+        let mut log_summary = self.standing.lock();
+
+        // A planted bug, for testing the checkers, syncs before the write instead of after it.
+        let early_sync_row = (needs_sync && planted::is(Planted::AcknowledgeBeforeFsync))
+            .then(|| log_summary.clone());
+        if early_sync_row.is_some() {
             self.kv.sync()?;
         }
 
-        let mut end = End::Known;
+        // Build the batch, and update the log's summary to match.
+        let mut last_entry = End::Known;
         let mut batch = Batch::default();
         for op in ops {
-            end.follow(&mut standing, &op);
+            last_entry.follow(&mut log_summary, &op);
             add(&mut batch, op);
         }
 
-        if synced {
-            standing.generation += 1;
-            let generation = frame::seal(&standing.generation.to_be_bytes());
+        // Count the synced groups, so that a log that has lost some is found to be behind its mark.
+        if needs_sync {
+            log_summary.generation += 1;
+            let generation = frame::seal(&log_summary.generation.to_be_bytes());
             batch.put(Table::LogMeta, meta_key(GENERATION), generation);
         }
 
@@ -365,15 +414,17 @@ impl<E: LogEntry> Shared<E> {
         });
         self.kv.write(batch)?;
         fault_point!("log.append.after");
-        if let End::At(index) = end {
+
+        // After a truncation, read the new last entry to get its checksum.
+        if let End::At(index) = last_entry {
             let row = self.kv.get(Table::Log, &log_key(index))?;
-            standing.last = row.map(|row| (index, frame::checksum_of(&row)));
+            log_summary.last = row.map(|row| (index, frame::checksum_of(&row)));
         }
-        if early.is_some() {
-            return Ok(early);
+        if early_sync_row.is_some() {
+            return Ok(early_sync_row);
         }
 
-        if synced {
+        if needs_sync {
             fault_point!("log.sync.before", cause => {
                 return Err(StoreError::Engine { doing: "syncing", path: self.dir.clone(), cause });
             });
@@ -381,46 +432,50 @@ impl<E: LogEntry> Shared<E> {
             fault_point!("log.sync.after");
         }
 
-        Ok(synced.then(|| standing.clone()))
+        Ok(needs_sync.then(|| log_summary.clone()))
     }
 }
 
-/// What a group does to the end of the log.
+/// The source of the last entry's index and checksum, after a group of log operations.
 enum End {
-    /// The standing has it.
+    /// The log's summary already has the correct last entry.
     Known,
-    /// It was cut, and the entry of this index, if there is one, is the last: its checksum is to be
-    /// read.
+    /// The log was truncated. The entry at this index, if it exists, is now the last one, and its
+    /// checksum must be read from disk.
     At(u64),
 }
 
 impl End {
-    /// Brings `standing` to where `op` leads.
-    fn follow(&mut self, standing: &mut MarkRow, op: &Op) {
+    /// Updates `log_summary`, the log's summary for the durable mark, to reflect `op`. Updates
+    /// `self` to show whether the summary's last entry is still known.
+    fn follow(&mut self, log_summary: &mut MarkRow, op: &Op) {
         match op {
             Op::Append(rows) => {
                 if let Some((index, row)) = rows.last() {
-                    standing.last = Some((*index, frame::checksum_of(row)));
+                    log_summary.last = Some((*index, frame::checksum_of(row)));
                     *self = Self::Known;
                 }
             }
             Op::Truncate { from } => {
                 let last = match self {
-                    Self::Known => standing.last.map(|(last, _)| last),
+                    Self::Known => log_summary.last.map(|(last, _)| last),
                     Self::At(last) => Some(*last),
                 };
+
+                // A truncation beyond the last entry changes nothing.
                 if last.is_some_and(|last| last >= *from) {
-                    standing.last = None;
+                    log_summary.last = None;
                     *self = from.checked_sub(1).map_or(Self::Known, Self::At);
                 }
             }
             Op::Purge { upto, .. } => {
-                standing.purged = Some(*upto);
-                standing.last = standing.last.filter(|(last, _)| last > upto);
+                log_summary.purged = Some(*upto);
+                log_summary.last = log_summary.last.filter(|(last, _)| last > upto);
             }
-            Op::Vote(vote) => standing.vote = Some(vote.clone()),
+            Op::Vote(vote) => log_summary.vote = Some(vote.clone()),
             Op::Committed(committed) => {
-                standing.committed =
+                // Leave out a position that is too long for the mark.
+                log_summary.committed =
                     Some(committed.clone()).filter(|row| row.len() <= mark::VALUE_BYTES_MAX);
             }
             Op::Nothing => {}
@@ -432,12 +487,15 @@ fn meta_key(name: &str) -> Key {
     table::key(&[name.as_bytes()])
 }
 
-/// The number in a generation's record.
+/// Decodes the row that holds the log's generation, which counts its synced groups.
+///
+/// Fails with [`StoreError::Corrupt`] if the row is not 8 bytes long.
 pub(crate) fn parse_generation(row: &[u8]) -> Result<u64, StoreError> {
     let wrong = |_| StoreError::corrupt("the log's generation", "it does not have 8 bytes");
     row.try_into().map(u64::from_be_bytes).map_err(wrong)
 }
 
+/// Adds the row changes for `op` to `batch`.
 fn add(batch: &mut Batch, op: Op) {
     match op {
         Op::Append(rows) => {

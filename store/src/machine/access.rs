@@ -1,12 +1,13 @@
-//! Who may do what, and the tokens that say so.
+//! API tokens and the authorization of commands.
 //!
-//! **Invariants.** A command's permission is checked again here, against the grant that the truth
-//! holds at its position in the log. A token revoked in an earlier entry has no effect, even if the
-//! master that took the command allowed it, and every replica refuses alike. Without a grant
-//! nothing is allowed. Only admins change anything other than jobs.
+//! The state machine checks each command's permission again, against the grant that the token has
+//! at the command's position in the log. A token that an earlier entry revoked is therefore
+//! useless, even if the master that received the command allowed it. Every replica rejects the same
+//! commands. Nothing is allowed without a grant, and apart from jobs and pushed files, only admins
+//! may change anything.
 //!
-//! **It refuses** to trust the sender that a command names (a job's user): only the proposal's
-//! actor counts.
+//! Only the proposal's actor counts. A sender named inside a command, such as a job's user, is not
+//! trusted.
 
 use super::{Stop, Tx, batch};
 use crate::command::{AccessCommand, Command, CommandError, JobCommand, Reply};
@@ -23,19 +24,23 @@ use saltern_wire::job::Job;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
 
-/// Most tokens at a time: all of them stand in memory.
+/// The maximum number of API tokens. The limit exists because all tokens are held in memory.
 const TOKENS_MAX: usize = 1024;
 
-/// Longest life of a token, in milliseconds: a year and a day. Tokens that never expire get
-/// forgotten.
+/// The maximum lifetime of a token, in milliseconds: a year and a day. There is a limit because
+/// people forget about tokens that never expire.
 pub(crate) const TTL_MS_MAX: u64 = 366 * 24 * 3600 * 1000;
 
-/// Longest time that a session of the page is remembered for after its operator signed out of it.
+/// The maximum time for which a signed-out web UI session is remembered as signed out.
 const SESSION_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Shortest life of a token, in milliseconds: logical time is a second off at worst.
+/// The minimum lifetime of a token, in milliseconds. Logical time can be off by up to a second.
 const TTL_MS_MIN: u64 = 1000;
 
+/// Applies a command that creates or revokes an API token, or signs a web UI session out.
+///
+/// Fails if the new token is invalid or conflicts with another, if there are too many tokens, if
+/// the token to revoke does not exist, or if the session would last too long.
 pub(super) fn apply(
     tx: &mut Tx<'_>,
     command: &AccessCommand,
@@ -70,27 +75,38 @@ pub(super) fn apply(
             }
 
             forget(tx, *id);
-            let by = actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
-            let opened = tx
+            let revoked_by =
+                actor.map_or_else(|| format!("master {}", tx.by), |actor| actor.name.clone());
+
+            // End the open jobs that were started with this token.
+            let token_jobs = tx
                 .index
                 .open
                 .iter()
                 .filter(|(_, open)| open.token == Some(*id) && !open.is_killed());
-            let opened: Vec<JobId> = opened.map(|(jid, _)| *jid).collect();
-            opened.into_iter().for_each(|jid| batch::revoke(tx, jid, &by));
+            let token_jobs: Vec<JobId> = token_jobs.map(|(jid, _)| *jid).collect();
+            for jid in token_jobs {
+                batch::revoke(tx, jid, &revoked_by);
+            }
+
             Ok(Reply::Done)
         }
         AccessCommand::SignOut { session, until } => {
             if until.since(tx.time) > SESSION_MAX {
                 return Err(CommandError::Invalid(format!("no session lasts until {until}")).into());
             }
+
+            // The session counts as signed out for as long as this timeline row exists.
             timeline::put(&mut tx.over, Due::Session, *until, session);
             Ok(Reply::Done)
         }
     }
 }
 
-/// Checks a token that is to be made; gives its end.
+/// Validates a new API token and returns its expiry time.
+///
+/// Fails if the name, grant or lifetime is invalid, if the name or id is taken, or if there are
+/// already [`TOKENS_MAX`] tokens.
 fn create(
     tx: &Tx<'_>,
     id: TokenId,
@@ -108,11 +124,11 @@ fn create(
         )));
     }
 
-    if let Some((held, _)) =
-        tx.index.access.iter().find(|(held, row)| **held == id || row.name == name)
+    if let Some((existing, _)) =
+        tx.index.access.iter().find(|(existing, row)| **existing == id || row.name == name)
     {
         return Err(CommandError::Conflict(format!(
-            "the token {held} has the name {name:?} or this id already: take another name, \
+            "the token {existing} has the name {name:?} or this id already: take another name, \
              or revoke that one first"
         )));
     }
@@ -126,27 +142,36 @@ fn create(
     Ok(tx.time.plus(Duration::from_millis(ttl_ms)))
 }
 
+/// Deletes an API token and its expiry timer, if the token exists.
 fn forget(tx: &mut Tx<'_>, id: TokenId) {
     let Some(row) = tx.index.access.remove(&id) else { return };
     access::delete(&mut tx.over, id);
     timeline::delete(&mut tx.over, Due::Access, row.expires, &id.0);
 }
 
-/// A token's time is over. Used by ticks.
+/// Deletes an expired API token. `subject` is the token's id, as stored in the timeline.
+///
+/// Fails if `subject` is malformed.
 pub(super) fn expire(tx: &mut Tx<'_>, subject: &[u8]) -> Result<(), StoreError> {
     forget(tx, access::parse_id(subject)?);
     Ok(())
 }
 
-/// Every token ends. Used when another cluster comes out of a backup.
+/// Deletes all API tokens. This happens when a backup is restored as a new cluster.
 pub(super) fn drop_all(tx: &mut Tx<'_>) {
     let all: Vec<TokenId> = tx.index.access.keys().copied().collect();
-    all.into_iter().for_each(|id| forget(tx, id));
+    for id in all {
+        forget(tx, id);
+    }
 }
 
-/// Whether `actor` may have `command` carried out at `time`. Every function that a job runs is
-/// checked; an actor that may run a job may end it. The outer error is this machine's, the inner
-/// one the truth's.
+/// Checks whether `actor` may run `command` at `time`.
+///
+/// For a job, every function that the job calls is checked against every targeted minion. An actor
+/// that may run a job may also pause or kill it.
+///
+/// The inner result is the decision, which is the same on every replica. The outer result fails if
+/// this replica's tables cannot be read.
 pub(crate) fn permit(
     read: &impl Read,
     index: &Index,
@@ -159,6 +184,7 @@ pub(crate) fn permit(
         Err(refused) => return Ok(Err(refused)),
     };
 
+    // Checks the job's own call and each nested call against all minions that the job names.
     let may_run = |job: &Job, ordinals: &RoaringBitmap| {
         let names = || {
             ordinals
@@ -175,20 +201,23 @@ pub(crate) fn permit(
 
     let admin = || granted.require(&actor.name, Role::Admin);
     let verdict = match command {
-        Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => match job
-            .peek()
-        {
-            // An unreadable job is refused when it is opened.
-            Err(_) => admin(),
-            Ok(job) => match ends(read, &job)? {
-                Some(ended) => may_run(&Job { unmatched: job.unmatched, ..ended }, &job.targets),
-                None => may_run(&job, &job.targets),
-            },
-        },
+        Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => {
+            match job.peek() {
+                // Opening the job will reject it, because it cannot be decoded.
+                Err(_) => admin(),
+                // A job that kills another job needs the permission to run that other job.
+                Ok(job) => match ends(read, &job)? {
+                    Some(killed_job) => {
+                        may_run(&Job { unmatched: job.unmatched, ..killed_job }, &job.targets)
+                    }
+                    None => may_run(&job, &job.targets),
+                },
+            }
+        }
         Command::Job(JobCommand::Pause { jid, .. } | JobCommand::End { jid, .. }) => {
             match held(read, *jid)? {
                 Some((job, expected)) => may_run(&job, &expected),
-                // That there is none is for apply to say.
+                // Applying the command will report that the job does not exist.
                 None => granted.require(&actor.name, Role::Operator),
             }
         }
@@ -206,21 +235,23 @@ pub(crate) fn permit(
         | Command::Pillar(_)
         | Command::Access(_) => admin(),
         Command::Files(command) => super::files::permit(&granted, &actor.name, command),
-        // The master reports what an actor did or tried: that is recorded whatever the actor's
-        // role.
+        // A master uses this command to report what an actor did or attempted. That is recorded
+        // regardless of the actor's role.
         Command::Audit(_) => Ok(()),
     };
 
     Ok(verdict.map_err(|denied: Denied| CommandError::Denied(denied.to_string())))
 }
 
-/// What `actor` was given, if that is still good.
+/// Returns the permissions of `actor` at `time`. An actor without a token has those of its role.
+///
+/// Fails with `Denied` if the actor's token has expired or was revoked.
 fn granted(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Grant, CommandError> {
     let Some(id) = actor.token else {
         return Ok(Grant::of(actor.role));
     };
 
-    let ended = || {
+    let expired = || {
         CommandError::Denied(format!(
             "the token {id} ({}) has ended or was revoked: ask an admin for another one",
             actor.name
@@ -232,10 +263,11 @@ fn granted(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Grant, Com
         .get(&id)
         .filter(|row| time < row.expires)
         .map(|row| row.grant.clone())
-        .ok_or_else(ended)
+        .ok_or_else(expired)
 }
 
-/// The job that `job` ends on its minions, if it does that and the truth holds that one.
+/// Returns the job that `job` is meant to kill on its minions. Returns `None` if `job` does not
+/// kill a job, or if that job is not in the tables.
 fn ends(read: &impl Read, job: &Job) -> Result<Option<Job>, StoreError> {
     let named = job.invocation().killed_job().and_then(|text| text.parse::<JobId>().ok());
     Ok(match named {
@@ -244,12 +276,14 @@ fn ends(read: &impl Read, job: &Job) -> Result<Option<Job>, StoreError> {
     })
 }
 
+/// Returns the stored job `jid` and the ordinals of its targeted minions, if the job exists.
 fn held(read: &impl Read, jid: JobId) -> Result<Option<(Job, RoaringBitmap)>, StoreError> {
     let Some(row) = job::get(read, jid)? else { return Ok(None) };
     let job = peek(jid, &row.job)?;
     Ok(Some((job, row.expected)))
 }
 
+/// Decodes a stored job without verifying its signature. Fails if the job is corrupt.
 fn peek(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
     job.peek().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))
 }

@@ -1,10 +1,13 @@
-//! Notes who did what: every command that an actor asked for, with what became of it, and what
-//! masters did without a command.
+//! The audit log, which records who did what. It covers every command that an actor requested, with
+//! its outcome, and actions that masters report without a command of their own.
 //!
-//! **Invariants.** A command of an actor leaves exactly one entry, in the log entry that carries
-//! it, also when it was refused; a repeated one leaves none. Entries are numbered without a gap and
-//! bound to each other ([`saltern_wire::audit`]). Each is kept for `audit_keep_seconds`, however
-//! much is written after it, and not much longer.
+//! # Invariants
+//!
+//! - An actor's command produces exactly one audit entry, when its log entry is applied. This
+//!   includes a rejected command, but not a retried request.
+//! - Audit entries are numbered without gaps and form a hash chain ([`saltern_wire::audit`]).
+//! - Each entry is retained for `audit_keep_seconds`, however much is written after it, and is
+//!   deleted soon afterwards.
 
 use super::tick::before;
 use super::{Stop, Tx};
@@ -23,13 +26,18 @@ use saltern_wire::job::Job;
 use saltern_wire::master::{self, MasterList, MasterRecord};
 use std::time::Duration;
 
-/// Entries that one tick forgets at most: a fraction of a millisecond.
+/// The maximum number of audit entries that one tick deletes. That takes a fraction of a
+/// millisecond.
 const FORGOTTEN_MAX: u64 = 512;
 
-/// Keys that an entry names; how many there were in all stands behind them.
+/// The maximum number of minion keys that an audit entry lists by name. If there are more, the
+/// total count follows the list.
 const KEYS_NAMED_MAX: usize = 3;
 
-/// Notes what became of a proposal, unless it is a master's routine.
+/// Appends an audit entry for `proposal` and its result, unless the proposal is routine work of a
+/// master.
+///
+/// Fails only on a storage error.
 pub(super) fn note(
     tx: &mut Tx<'_>,
     proposal: &Proposal,
@@ -52,8 +60,11 @@ pub(super) fn note(
     append(tx, actor, words(&action), words(&target), outcome)
 }
 
-/// Whether masters propose `command` by themselves, and it gives no right and starts no job. Every
-/// other command is noted even without an actor: a hostile master would leave the actor out.
+/// Returns whether `command` is routine: masters propose it on their own, and it neither grants a
+/// permission nor starts a job.
+///
+/// Every other command is audited even without an actor, because a hostile master would simply
+/// leave the actor out.
 fn is_routine(command: &Command) -> bool {
     match command {
         Command::Tick
@@ -66,7 +77,7 @@ fn is_routine(command: &Command) -> bool {
         | Command::Level { .. }
         | Command::Access(AccessCommand::SignOut { .. })
         | Command::Audit(_) => true,
-        // The first entry, and the second halves of `Plan` and `Share`.
+        // These create the cluster or complete an audited `Plan` or `Share` command.
         Command::Master(MasterCommand::Bootstrap { .. } | MasterCommand::MasterList { .. })
         | Command::Secret(SecretCommand::Shared { .. }) => true,
         Command::Settings(SettingsCommand::Set { name, .. }) => name == "drill_canary",
@@ -80,11 +91,13 @@ fn is_routine(command: &Command) -> bool {
     }
 }
 
-/// What a master did without a command is noted by [`note`] alone.
+/// Applies an audit command, which changes nothing by itself and never fails. [`record_proposal`]
+/// writes the audit entry for the action that the command reports.
 pub(super) fn apply(_: &AuditCommand) -> Result<Reply, Stop> {
     Ok(Reply::Done)
 }
 
+/// Appends an entry to the audit log, linked to the previous entry by that entry's hash.
 fn append(
     tx: &mut Tx<'_>,
     actor: &Actor,
@@ -94,7 +107,8 @@ fn append(
 ) -> Result<(), StoreError> {
     let mut head = tx.index.audit;
 
-    // The role that the truth knows; what the command says of itself counts where a master vouches.
+    // For a token, record the role stored in the tables. Without a token, a master vouches for the
+    // role that the proposal states.
     let role = actor.token.map_or(actor.role, |id| {
         tx.index.access.get(&id).map_or(Role::Viewer, |row| row.grant.role)
     });
@@ -113,26 +127,30 @@ fn append(
     };
 
     audit::put(&mut tx.over, &entry);
-    (head.last, head.hash) = (entry.number, entry.hash());
+    head.last = entry.number;
+    head.hash = entry.hash();
     put_head(tx, head);
     Ok(())
 }
 
-/// Forgets what is older than it has to be. Used by ticks.
+/// Deletes the oldest audit entries that have outlived `audit_keep_seconds`, up to
+/// [`DELETIONS_PER_TICK_MAX`] of them. Ticks call this.
+///
+/// Fails if an entry is missing or cannot be read.
 pub(super) fn forget(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let mut head = tx.index.audit;
-    let Some(end) = before(tx.time, Duration::from_secs(tx.index.settings.audit_keep_seconds))
+    let Some(cutoff) = before(tx.time, Duration::from_secs(tx.index.settings.audit_keep_seconds))
     else {
         return Ok(());
     };
 
-    let first = head.first;
-    while head.first <= head.last && head.first - first < FORGOTTEN_MAX {
+    let first_before = head.first;
+    while head.first <= head.last && head.first - first_before < FORGOTTEN_MAX {
         let entry = audit::get(&tx.over, head.first)?;
         let entry = entry.ok_or_else(|| {
             StoreError::corrupt("the audit log", format!("entry {} is missing", head.first))
         })?;
-        if entry.time >= end {
+        if entry.time >= cutoff {
             break;
         }
 
@@ -140,7 +158,7 @@ pub(super) fn forget(tx: &mut Tx<'_>) -> Result<(), StoreError> {
         head.first += 1;
     }
 
-    if head.first > first {
+    if head.first > first_before {
         put_head(tx, head);
     }
 
@@ -152,7 +170,8 @@ fn put_head(tx: &mut Tx<'_>, head: saltern_wire::audit::AuditHead) {
     tx.index.audit = head;
 }
 
-/// What a command is called, and what it is about, in words.
+/// Returns the action and the target of `command` for the audit log. For example, pausing a job
+/// gives `job.pause` and the jid.
 pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
     let (action, target) = match command {
         Command::Tick => ("tick", String::new()),
@@ -225,7 +244,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Access(AccessCommand::Create { id, name, grant, .. }) => {
             ("token.create", format!("{name} ({id}), {}{}", grant.role, limits(grant)))
         }
-        // It may be gone by now; its own entry says how it was called.
+        // Only the id is known if the token is gone. The audit entry for its creation has the name.
         Command::Access(AccessCommand::Revoke { id }) => match index.access.get(id) {
             Some(row) => ("token.revoke", format!("{} ({id})", row.name)),
             None => ("token.revoke", id.to_string()),
@@ -240,6 +259,8 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
     (action.to_owned(), target)
 }
 
+/// Describes what an operator's token may run and push, as a suffix for an audit entry. Returns an
+/// empty string for other roles.
 fn limits(grant: &saltern_wire::access::Grant) -> String {
     if grant.role != Role::Operator {
         return String::new();
@@ -253,6 +274,7 @@ fn limits(grant: &saltern_wire::access::Grant) -> String {
     }
 }
 
+/// Describes minion keys for the audit log, naming at most [`KEYS_NAMED_MAX`] of them.
 fn keys_of(keys: &[(MinionId, Fingerprint)]) -> String {
     let name =
         |(minion, key): &(MinionId, Fingerprint)| format!("{minion} ({:.16})", key.to_string());

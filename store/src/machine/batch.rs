@@ -1,24 +1,31 @@
-//! Batch jobs (Salt's batches): whose turn it is, when a place is free again, and what pauses and
-//! ends a job.
+//! Salt's batches: which minions may run a job next, and how jobs are paused and killed.
+//!
+//! A batch has a fixed number of *slots*. Its minions start in a queue, and the job is offered to
+//! the next minion whenever a slot is free. The minion must accept the job before the slot times
+//! out. When the minion has finished, its slot cools down for `wait_ms` before it is reused.
+//! Timeouts and cooldowns are driven only by the ticks that the leader proposes.
 //!
 //! ```text
-//!   OpenBatch ─▶ fill ─▶ Released: up to `width` minions may be offered it
-//!              ▲
-//!   a minion with a place is settled ─▶ (rest of wait_ms) ─┤      the leader proposes ticks; nothing else drives a round
-//!   Tick: a turn was not taken, a rest is over ────────────┤
-//!   Pause { paused: false } ───────────────────────────────┘
-//!   a failure with failhard · End ─▶ held minions are skipped · killed
+//!   the batch is opened or resumed ──────────────────┐
+//!   a minion with a slot finishes ─▶ cooldown ends ──┼─▶ free slots go to queued minions
+//!   a slot times out ────────────────────────────────┘
+//!
+//!   a failure with failhard ─▶ queued minions are skipped
+//!   the job is killed ───────▶ minions that have not accepted it are marked as killed
 //! ```
 //!
-//! **Invariants.** Never more than `width` minions are waiting, accepted or cooling down. A minion
-//! starts only after its acceptance is applied here (P17), so the slot of a waiting minion can
-//! safely expire. A minion that has accepted keeps its slot until it answers, however long it is
-//! offline, because it may be running. If it loses its key or its journal, the batch pauses. While
-//! the log stands still, turns stand still with it: no minion could claim its slot meanwhile. The
-//! lowest numbers come first. Work per command is bounded: what is left goes on with the next tick.
+//! # Invariants
 //!
-//! **It refuses** to pause a job that went to all its minions at once: there is nothing to hold
-//! back.
+//! - The minions that are waiting, have accepted or are cooling down never exceed the batch size.
+//! - A minion starts the job only after its acceptance has been applied here (P17). The slot of a
+//!   minion that has not accepted can therefore safely time out.
+//! - A minion that has accepted keeps its slot until it returns, however long it is offline,
+//!   because it may be running the job. If it loses its key or its journal, the batch pauses.
+//! - Slots do not time out while the log is stalled, because no minion could claim its slot then.
+//! - Minions with lower ordinals go first.
+//! - The work per command is bounded. Any remaining work continues with the next tick.
+//!
+//! A job that was sent to all its minions at once cannot be paused, because no minions are queued.
 
 use super::job::{self, Involvement};
 use super::{Stop, Tx};
@@ -35,17 +42,19 @@ use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
 
-/// Minions whose turn comes, or that are settled without one, by one command: each costs two rows
-/// and a part of an effect.
+/// The maximum number of a job's minions that one command gives a slot, skips or marks as killed.
+/// Each of them costs two rows and a part of an effect.
 const STEP_MAX: usize = 4096;
 
-/// A log without an entry for so long stood still: while a job is open, the leader proposes a tick
-/// every second.
+/// The gap between two log entries from which the log counts as having stalled. While a job is
+/// open, the leader normally proposes a tick every second.
 const STOOD_STILL: Duration = Duration::from_secs(5);
 
-/// Time passed from `before` to that of the present command. Without a leader or a quorum
-/// meanwhile, minions could not claim their slots, so every current turn starts again in full.
-/// Writes one row per place on offer, once after an outage.
+/// Restarts the timeout of every offered batch slot if the log has stalled since `before`, the time
+/// of the previous command.
+///
+/// Minions cannot claim their slots while there is no leader or no quorum, so they get the full
+/// time again. This writes one progress row per offered slot, once after an outage.
 pub(super) fn handle_passed(tx: &mut Tx<'_>, before: LogicalTime) {
     let time = tx.time;
     if time.since(before) < STOOD_STILL {
@@ -54,19 +63,22 @@ pub(super) fn handle_passed(tx: &mut Tx<'_>, before: LogicalTime) {
 
     for (jid, open) in &mut tx.index.open {
         let Some(batch) = &mut open.batch else { continue };
-        let ends = batch.turn_ends(time, open.expires);
-        for (number, turn) in &mut batch.turns {
-            let subject = table::place_subject(*jid, Ordinal(*number));
-            timeline::delete(&mut tx.over, Due::Turn, *turn, &subject);
-            timeline::put(&mut tx.over, Due::Turn, ends, &subject);
+        let new_deadline = batch.turn_ends(time, open.expires);
+        for (ordinal, deadline) in &mut batch.turns {
+            let subject = table::place_subject(*jid, Ordinal(*ordinal));
+            timeline::delete(&mut tx.over, Due::Turn, *deadline, &subject);
+            timeline::put(&mut tx.over, Due::Turn, new_deadline, &subject);
             let row = ProgressRow { progress: Progress::Waiting, since: time };
-            table::put_progress(&mut tx.over, *jid, Ordinal(*number), row);
-            *turn = ends;
+            table::put_progress(&mut tx.over, *jid, Ordinal(*ordinal), row);
+            *deadline = new_deadline;
         }
     }
 }
 
-/// Refuses what is out of bounds.
+/// Checks a batch policy against the limits.
+///
+/// Fails with `Invalid` if the batch size, the wait between minions or the slot timeout is out of
+/// range.
 pub(super) fn check(policy: &BatchPolicy) -> Result<(), CommandError> {
     if !policy.size.is_valid() {
         return Err(CommandError::Invalid(format!("{:?} is no size of a batch", policy.size)));
@@ -80,22 +92,26 @@ pub(super) fn check(policy: &BatchPolicy) -> Result<(), CommandError> {
     }
 
     if policy.slot_timeout_ms == 0 || policy.slot_timeout_ms > WHOLE_MS {
-        let turn = policy.slot_timeout_ms;
+        let timeout = policy.slot_timeout_ms;
         return Err(CommandError::Invalid(format!(
-            "a turn of {turn} ms: it must have 1 to {WHOLE_MS} (7 days)"
+            "a turn of {timeout} ms: it must have 1 to {WHOLE_MS} (7 days)"
         )));
     }
 
     Ok(())
 }
 
-/// Takes the next steps of an open job: lets turns come where places are free, or settles those
-/// whose turn never comes.
+/// Advances an open job by one step. Offers free batch slots to queued minions or, if the job was
+/// ended early, settles the minions that will never start it.
+///
+/// Does nothing if the job already has work deferred to the next tick.
+///
+/// Fails only on a storage error.
 pub(super) fn go_on(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreError> {
     let Some(open) = tx.index.open.get(&jid) else { return Ok(()) };
     match open.stand.end_reason {
         _ if open.more.is_some() => Ok(()),
-        Some(ending) => wind_up(tx, jid, ending),
+        Some(end_reason) => wind_up(tx, jid, end_reason),
         None => {
             fill(tx, jid);
             Ok(())
@@ -103,137 +119,164 @@ pub(super) fn go_on(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreError> {
     }
 }
 
+/// Offers the free slots of a batch to the next queued minions. Does nothing if the job is not a
+/// batch, is paused or has expired.
 fn fill(tx: &mut Tx<'_>, jid: JobId) {
     let time = tx.time;
     let Some(open) = tx.index.open.get_mut(&jid) else { return };
     let expires = open.expires;
     let running = open.running();
-    let Some(batch) = open.batch.as_mut().filter(|_| !open.stand.paused && time < expires) else {
+    if open.stand.paused || time >= expires {
         return;
-    };
+    }
+    let Some(batch) = &mut open.batch else { return };
 
-    let free = batch.width.saturating_sub(running + batch.rests.len() as u64);
-    let free = cast::saturating::<usize>(free);
-    let whom: RoaringBitmap = open.held.iter().take(free.min(STEP_MAX)).collect();
-    if whom.is_empty() {
+    // A slot stays taken during its cooldown, after its minion has finished.
+    let free_slots = batch.width.saturating_sub(running + batch.rests.len() as u64);
+    let free_slots = cast::saturating::<usize>(free_slots);
+    let minions: RoaringBitmap = open.held.iter().take(free_slots.min(STEP_MAX)).collect();
+    if minions.is_empty() {
         return;
     }
 
-    let ends = batch.turn_ends(time, expires);
-    for number in &whom {
-        batch.turns.insert(number, ends);
-        timeline::put(&mut tx.over, Due::Turn, ends, &table::place_subject(jid, Ordinal(number)));
+    // Give each of these minions a deadline for accepting the job.
+    let deadline = batch.turn_ends(time, expires);
+    for ordinal in &minions {
+        batch.turns.insert(ordinal, deadline);
+        timeline::put(
+            &mut tx.over,
+            Due::Turn,
+            deadline,
+            &table::place_subject(jid, Ordinal(ordinal)),
+        );
         let row = ProgressRow { progress: Progress::Waiting, since: time };
-        table::put_progress(&mut tx.over, jid, Ordinal(number), row);
+        table::put_progress(&mut tx.over, jid, Ordinal(ordinal), row);
     }
 
-    open.held -= &whom;
-    open.waiting |= &whom;
-    if free > STEP_MAX && !open.held.is_empty() {
+    open.held -= &minions;
+    open.waiting |= &minions;
+
+    // If the step limit left slots unused, the next tick offers them.
+    if free_slots > STEP_MAX && !open.held.is_empty() {
         tell_tick(&mut tx.over, open, jid, time);
     }
 
-    tx.effects.push(Effect::Released { jid, ordinals: whom });
+    tx.effects.push(Effect::Released { jid, ordinals: minions });
 }
 
-/// Settles those whose turn never comes; those who have it on offer too, if an operator ended it.
-fn wind_up(tx: &mut Tx<'_>, jid: JobId, ending: EndReason) -> Result<(), StoreError> {
+/// Settles the minions that will never start a job that was ended early. After a failhard failure,
+/// queued minions are skipped. After a kill, queued and waiting minions are marked as killed.
+///
+/// Any minions beyond [`MINIONS_PER_STEP_MAX`] are left for the next tick.
+fn wind_up(tx: &mut Tx<'_>, jid: JobId, end_reason: EndReason) -> Result<(), StoreError> {
     let time = tx.time;
     let Some(open) = tx.index.open.get_mut(&jid) else { return Ok(()) };
-    let (whom, progress) = match ending {
+    let (minions, progress) = match end_reason {
         EndReason::Failhard => (open.held.clone(), Progress::Skipped),
         EndReason::Killed => (&open.held | &open.waiting, Progress::Killed),
     };
-    if whom.len() > STEP_MAX as u64 {
+    if minions.len() > STEP_MAX as u64 {
         tell_tick(&mut tx.over, open, jid, time);
     }
 
-    for number in whom.iter().take(STEP_MAX) {
-        job::settle(tx, jid, Ordinal(number), progress)?;
+    for ordinal in minions.iter().take(STEP_MAX) {
+        job::settle(tx, jid, Ordinal(ordinal), progress)?;
     }
     Ok(())
 }
 
-/// The next tick goes on with the job.
-fn tell_tick(over: &mut Overlay, open: &mut OpenJob, jid: JobId, time: LogicalTime) {
+/// Schedules the job's remaining work for the next tick.
+fn tell_tick(overlay: &mut Overlay, open: &mut OpenJob, jid: JobId, time: LogicalTime) {
     open.more = Some(time);
-    timeline::put(over, Due::More, time, &jid.to_bytes());
+    timeline::put(overlay, Due::More, time, &jid.to_bytes());
 }
 
-/// The minion has accepted: its turn can no longer pass unused.
-pub(super) fn end_turn(over: &mut Overlay, open: &mut OpenJob, jid: JobId, ordinal: Ordinal) {
-    if let Some(ends) = open.batch.as_mut().and_then(|batch| batch.turns.remove(&ordinal.0)) {
-        timeline::delete(over, Due::Turn, ends, &table::place_subject(jid, ordinal));
+/// Cancels the timeout of a minion's batch slot, because the minion has accepted the job or is
+/// being settled.
+pub(super) fn end_turn(overlay: &mut Overlay, open: &mut OpenJob, jid: JobId, ordinal: Ordinal) {
+    if let Some(deadline) = open.batch.as_mut().and_then(|batch| batch.turns.remove(&ordinal.0)) {
+        timeline::delete(overlay, Due::Turn, deadline, &table::place_subject(jid, ordinal));
     }
 }
 
-/// Takes a minion that is being settled out of whatever it stands in. The place that it had rests
-/// before it is free.
+/// Removes a minion from the job's queued, waiting and accepted sets, because the job no longer
+/// waits for it. If the minion had a batch slot and others are still queued, the slot's cooldown
+/// starts.
 pub(super) fn leave(
-    over: &mut Overlay,
+    overlay: &mut Overlay,
     open: &mut OpenJob,
     jid: JobId,
     ordinal: Ordinal,
     time: LogicalTime,
 ) {
-    let had_place = open.waiting.remove(ordinal.0) | open.accepted.remove(ordinal.0);
+    let had_slot = open.waiting.remove(ordinal.0) | open.accepted.remove(ordinal.0);
     open.held.remove(ordinal.0);
-    end_turn(over, open, jid, ordinal);
-    let Some(batch) = open.batch.as_mut().filter(|_| had_place && !open.held.is_empty()) else {
+    end_turn(overlay, open, jid, ordinal);
+
+    // A cooldown only matters if the minion had a slot that another minion is queued for.
+    if !had_slot || open.held.is_empty() {
         return;
-    };
+    }
+    let Some(batch) = &mut open.batch else { return };
     if batch.policy.wait_ms > 0 && open.stand.end_reason.is_none() {
         let until = time.plus(Duration::from_millis(batch.policy.wait_ms));
         batch.rests.insert(ordinal.0, until);
-        timeline::put(over, Due::Rest, until, &table::place_subject(jid, ordinal));
+        timeline::put(overlay, Due::Rest, until, &table::place_subject(jid, ordinal));
     }
 }
 
-/// Forgets what a job that is done has in the timeline.
-pub(super) fn forget(over: &mut Overlay, open: &OpenJob, jid: JobId) {
-    if let Some(more) = open.more {
-        timeline::delete(over, Due::More, more, &jid.to_bytes());
+/// Deletes a finished job's timers: its deferred work, slot timeouts and slot cooldowns.
+pub(super) fn forget(overlay: &mut Overlay, open: &OpenJob, jid: JobId) {
+    if let Some(deferred_at) = open.more {
+        timeline::delete(overlay, Due::More, deferred_at, &jid.to_bytes());
     }
     let Some(batch) = &open.batch else { return };
-    for (due, places) in [(Due::Turn, &batch.turns), (Due::Rest, &batch.rests)] {
-        for (number, time) in places {
-            timeline::delete(over, due, *time, &table::place_subject(jid, Ordinal(*number)));
+    for (due, deadlines) in [(Due::Turn, &batch.turns), (Due::Rest, &batch.rests)] {
+        for (ordinal, time) in deadlines {
+            timeline::delete(overlay, due, *time, &table::place_subject(jid, Ordinal(*ordinal)));
         }
     }
 }
 
-/// A minion failed. The job ends there, if it was to.
+/// Handles a minion's failure. If the job is a batch with `failhard` and still has queued minions,
+/// it is marked as ended, so that those minions are skipped.
 pub(super) fn note_failure(tx: &mut Tx<'_>, jid: JobId) {
     let Some(open) = tx.index.open.get(&jid) else { return };
     let failhard = open.batch.as_ref().is_some_and(|batch| batch.policy.failhard);
     if failhard && open.stand.end_reason.is_none() && !open.held.is_empty() {
-        let stand = JobStatus { end_reason: Some(EndReason::Failhard), ..open.stand };
-        put_stand(tx, jid, stand, None);
+        let status = JobStatus { end_reason: Some(EndReason::Failhard), ..open.stand };
+        put_stand(tx, jid, status, None);
     }
 }
 
 /// Pauses a batch that is about to lose a minion with a confirmed slot.
 ///
-/// That minion may still be running the job and will never say so. Only an operator can find out,
-/// so the slot is not given to another minion before the operator resumes the batch.
+/// That minion may still be running the job, but will never return. Only an operator can find out,
+/// so the slot is not given to another minion until the operator resumes the batch.
 pub(super) fn pause_if_running(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal) {
     let Some(open) = tx.index.open.get(&jid) else { return };
 
     let gives_out_slots =
         !open.held.is_empty() && !open.stand.paused && open.stand.end_reason.is_none();
     if gives_out_slots && open.has_confirmed_slot(ordinal) {
-        let stand = JobStatus { paused: true, ..open.stand };
-        put_stand(tx, jid, stand, None);
+        let status = JobStatus { paused: true, ..open.stand };
+        put_stand(tx, jid, status, None);
     }
 }
 
-fn put_stand(tx: &mut Tx<'_>, jid: JobId, stand: JobStatus, by: Option<&str>) {
+/// Stores an open job's new status (paused or ended) and emits an effect for it. `by` names the
+/// user who changed it, if any.
+fn put_stand(tx: &mut Tx<'_>, jid: JobId, status: JobStatus, by: Option<&str>) {
     let Some(open) = tx.index.open.get_mut(&jid) else { return };
-    open.stand = stand;
-    table::put_stand(&mut tx.over, jid, stand);
-    tx.effects.push(Effect::JobStands { jid, stand, by: by.map(str::to_owned) });
+    open.stand = status;
+    table::put_stand(&mut tx.over, jid, status);
+    tx.effects.push(Effect::JobStands { jid, stand: status, by: by.map(str::to_owned) });
 }
 
+/// Pauses or resumes a batch on behalf of the user `by`.
+///
+/// Fails with `NotFound` if the job does not exist, and with `Conflict` if it is not a batch or has
+/// already ended.
 pub(super) fn pause(tx: &mut Tx<'_>, jid: JobId, paused: bool, by: &str) -> Result<Reply, Stop> {
     let open = held(tx, jid)?;
     if open.batch.is_none() {
@@ -251,27 +294,33 @@ pub(super) fn pause(tx: &mut Tx<'_>, jid: JobId, paused: bool, by: &str) -> Resu
         .into());
     }
 
-    let stand = JobStatus { paused, ..open.stand };
-    if stand != open.stand {
-        put_stand(tx, jid, stand, Some(by));
+    let status = JobStatus { paused, ..open.stand };
+    if status != open.stand {
+        put_stand(tx, jid, status, Some(by));
         go_on(tx, jid)?;
     }
 
     Ok(Reply::Done)
 }
 
+/// Kills an open job on behalf of the user `by`, so that no further minion starts it.
+///
+/// Fails with `NotFound` if the job does not exist, and with `Conflict` if it has finished.
 pub(super) fn end(tx: &mut Tx<'_>, jid: JobId, by: &str) -> Result<Reply, Stop> {
     let open = held(tx, jid)?;
-    let stand = JobStatus { paused: false, end_reason: Some(EndReason::Killed) };
-    if stand != open.stand {
-        put_stand(tx, jid, stand, Some(by));
+    let status = JobStatus { paused: false, end_reason: Some(EndReason::Killed) };
+    if status != open.stand {
+        put_stand(tx, jid, status, Some(by));
         job::close_if_done(tx, jid)?;
     }
     Ok(Reply::Done)
 }
 
-/// Ends an open job whose token was revoked: no minion is offered it from here on, and ticks settle
-/// those who were to have it. A token may have thousands of them.
+/// Kills an open job because the token that started it was revoked. No further minion is offered
+/// the job.
+///
+/// The remaining minions are settled by later ticks, because a token may have thousands of open
+/// jobs.
 pub(super) fn revoke(tx: &mut Tx<'_>, jid: JobId, by: &str) {
     let time = tx.time;
     put_stand(tx, jid, JobStatus { paused: false, end_reason: Some(EndReason::Killed) }, Some(by));
@@ -280,14 +329,19 @@ pub(super) fn revoke(tx: &mut Tx<'_>, jid: JobId, by: &str) {
     }
 }
 
-/// How many minions the next step of a job settles at most.
+/// Returns an upper bound, at least 1, on the number of minions that a job's deferred step will
+/// settle. `subject` is the jid, as stored in the timeline.
+///
+/// Fails if `subject` is malformed.
 pub(super) fn owing(tx: &Tx<'_>, subject: &[u8]) -> Result<usize, StoreError> {
     let open = tx.index.open.get(&table::parse_jid(subject)?);
     let left = open.map_or(0, |open| open.held.len() + open.waiting.len());
     Ok(cast::saturating::<usize>(left).clamp(1, STEP_MAX))
 }
 
-/// An open job that an operator wants to change.
+/// Returns the open job `jid`, for a command that changes it.
+///
+/// Fails with `NotFound` if the job does not exist, and with `Conflict` if it has finished.
 fn held<'a>(tx: &'a mut Tx<'_>, jid: JobId) -> Result<&'a OpenJob, Stop> {
     if !tx.index.open.contains_key(&jid) {
         return Err(match job::standing(tx, jid, Ordinal(0))? {
@@ -307,23 +361,35 @@ fn held<'a>(tx: &'a mut Tx<'_>, jid: JobId) -> Result<&'a OpenJob, Stop> {
         .ok_or_else(|| CommandError::NotFound(format!("there is no job {jid}")).into())
 }
 
-/// A minion has not accepted the job within its turn.
-pub(super) fn pass(tx: &mut Tx<'_>, ends: LogicalTime, subject: &[u8]) -> Result<(), StoreError> {
+/// Marks a minion as expired because it did not accept the job before its batch slot timed out.
+///
+/// `subject` is the timeline's encoding of the jid and the minion. The call does nothing unless
+/// `deadline` is still the slot's deadline.
+///
+/// Fails on a storage error or if `subject` is malformed.
+pub(super) fn pass(
+    tx: &mut Tx<'_>,
+    deadline: LogicalTime,
+    subject: &[u8],
+) -> Result<(), StoreError> {
     let (jid, ordinal) = table::parse_place(subject)?;
-    let turn = tx
+    let current_deadline = tx
         .index
         .open
         .get(&jid)
         .and_then(|open| open.batch.as_ref())
         .and_then(|batch| batch.turns.get(&ordinal.0));
-    if turn == Some(&ends) {
+    if current_deadline == Some(&deadline) {
         job::settle(tx, jid, ordinal, Progress::Expired)?;
         job::close_if_done(tx, jid)?;
     }
     Ok(())
 }
 
-/// A place has rested.
+/// Frees a batch slot whose cooldown ended at `until`, and offers it to the next minion. `subject`
+/// is the timeline's encoding of the jid and the minion that had the slot.
+///
+/// Fails on a storage error or if `subject` is malformed.
 pub(super) fn rested(
     tx: &mut Tx<'_>,
     until: LogicalTime,
@@ -340,7 +406,10 @@ pub(super) fn rested(
     Ok(())
 }
 
-/// One command did not come to an end with the job.
+/// Continues the work on a job that an earlier command deferred to a tick. `subject` is the jid, as
+/// stored in the timeline.
+///
+/// Fails on a storage error or if `subject` is malformed.
 pub(super) fn more(tx: &mut Tx<'_>, subject: &[u8]) -> Result<(), StoreError> {
     let jid = table::parse_jid(subject)?;
     let Some(open) = tx.index.open.get_mut(&jid) else { return Ok(()) };

@@ -1,14 +1,17 @@
-//! Deployments: jobs that say which revision their minions are to have, and wait for the absent
-//! ones.
+//! Deployments are jobs that bring their minions to a given revision of files, and that wait for
+//! minions that are offline.
 //!
 //! ```text
-//!   held ── the minion owes no older deployment ──▶ waiting ──▶ accepted ──▶ …
-//!     └──────────── a newer one of the same scope ─────┴──▶ superseded
+//!   queued ── the minion has no older deployment pending ──▶ waiting ──▶ accepted ──▶ …
+//!     └──────────── a newer deployment of the same scope ───────┴──▶ superseded
 //! ```
 //!
-//! **Invariants.** A minion is offered its deployments one at a time, in the order of the log, so
-//! an older revision never follows a newer one. Of those that it has not accepted it owes one for
-//! each scope: the newest.
+//! # Invariants
+//!
+//! - A minion is offered its deployments one at a time, in log order, so an older revision never
+//!   follows a newer one.
+//! - Of the deployments that a minion has not accepted, only the newest of each scope stays
+//!   pending.
 
 use super::{Tx, job};
 use crate::command::Effect;
@@ -17,20 +20,24 @@ use roaring::RoaringBitmap;
 use saltern_wire::job::Progress;
 use saltern_wire::{JobId, Ordinal};
 
-/// Puts a job that was just opened in the place of older ones, if it is a deployment.
+/// Lets the newly opened deployment `newest` replace older deployments of the same scope, for each
+/// of its minions that has not accepted them yet. Does nothing if the job is not a deployment.
+///
+/// Fails only on a storage error.
 pub(super) fn supersede(tx: &mut Tx<'_>, newest: JobId) -> Result<(), StoreError> {
     let Some(new) = tx.index.open.get(&newest).filter(|new| new.scope.is_some()) else {
         return Ok(());
     };
 
+    // For each older deployment, find the shared minions that have not accepted it.
     let older =
         tx.index.open.iter().filter(|(jid, open)| **jid != newest && open.scope == new.scope);
     let older: Vec<_> =
         older.map(|(jid, open)| (*jid, (&open.held | &open.waiting) & &new.expected)).collect();
     for (jid, ordinals) in &older {
-        ordinals
-            .iter()
-            .try_for_each(|number| job::settle(tx, *jid, Ordinal(number), Progress::Superseded))?;
+        for number in ordinals {
+            job::settle(tx, *jid, Ordinal(number), Progress::Superseded)?;
+        }
     }
 
     for (jid, _) in older.iter().filter(|(_, ordinals)| !ordinals.is_empty()) {
@@ -41,13 +48,14 @@ pub(super) fn supersede(tx: &mut Tx<'_>, newest: JobId) -> Result<(), StoreError
     Ok(())
 }
 
-/// Lets each minion have the oldest deployment that it owes. Writes one row for each that it
-/// releases.
+/// Offers each minion its oldest pending deployment, if that is still queued. Writes one progress
+/// row for each such offer.
 pub(super) fn release(tx: &mut Tx<'_>) {
     let mut deployments: Vec<_> =
         tx.index.open.iter_mut().filter(|(_, open)| open.scope.is_some()).collect();
     deployments.sort_by_key(|(_, open)| open.opened);
 
+    // Going from oldest to newest, a minion is busy once an older deployment is pending for it.
     let mut busy = RoaringBitmap::new();
     let mut released = Vec::new();
     for (jid, open) in deployments {
@@ -61,9 +69,9 @@ pub(super) fn release(tx: &mut Tx<'_>) {
     }
 
     for (jid, ordinals) in released {
-        ordinals
-            .iter()
-            .for_each(|number| job::put_progress(tx, jid, Ordinal(number), Progress::Waiting));
+        for number in &ordinals {
+            job::put_progress(tx, jid, Ordinal(number), Progress::Waiting);
+        }
         tx.effects.push(Effect::Released { jid, ordinals });
     }
 }

@@ -1,8 +1,9 @@
-//! Enrolment tokens and `autosign_grains`: secrets that accept a pending key.
+//! Enrolment secrets, with which a minion gets its pending key accepted automatically. A secret is
+//! either an enrolment token or a value of `autosign_grains`.
 //!
-//! **Invariants.** A use is counted in the entry that accepts the key, so one use lets one minion
-//! in, at however many masters it is tried. No secret takes an id from another key, or undoes a
-//! rejection.
+//! A use is counted in the same log entry that accepts the key. One use therefore admits one
+//! minion, no matter at how many masters it is tried. A secret can neither take a minion id away
+//! from another key nor undo a rejection.
 
 use super::access::TTL_MS_MAX;
 use super::{Stop, Tx, key};
@@ -19,10 +20,14 @@ use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::{MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
 use std::time::Duration;
 
-/// Most secrets at a time: their list is one answer.
+/// The maximum number of enrolment secrets. The complete list must fit into one response.
 const ENROLMENTS_MAX: usize = 10_000;
 
-/// The key that was accepted, if any.
+/// Applies a command that adds, redeems or revokes an enrolment secret. Returns the minion key that
+/// was accepted as a result, if any.
+///
+/// Fails if a new secret exceeds a limit, if a redeemed secret does not admit the minion, or if the
+/// secret to revoke does not exist.
 pub(super) fn apply(
     tx: &mut Tx<'_>,
     command: &EnrolmentCommand,
@@ -31,19 +36,19 @@ pub(super) fn apply(
         EnrolmentCommand::Allow(request) => allow(tx, request).map(|()| None),
         EnrolmentCommand::Redeem(minion, proof) => redeem(tx, minion, proof),
         EnrolmentCommand::Revoke(id) => {
-            let gone = || {
+            let not_found = || {
                 format!(
                     "there is no enrolment {id}: `saltern enrolment list` shows those there are"
                 )
             };
-            forget(tx, *id)?.ok_or_else(|| CommandError::NotFound(gone()))?;
+            forget(tx, *id)?.ok_or_else(|| CommandError::NotFound(not_found()))?;
             Ok(None)
         }
     }
 }
 
-/// Action and target for the audit log. It names no id of a grain's value, against which a reader
-/// could check guesses.
+/// Returns the action and the target of `command` for the audit log. The ids of grain values are
+/// left out, because a reader could use them to check guesses of the values.
 pub(super) fn describe(command: &EnrolmentCommand) -> (&'static str, String) {
     match command {
         EnrolmentCommand::Allow(EnrolmentRequest { keys, grain, minions, .. }) => {
@@ -62,23 +67,36 @@ pub(super) fn describe(command: &EnrolmentCommand) -> (&'static str, String) {
     }
 }
 
-/// Removes one, and gives it.
+/// Deletes an enrolment secret and its expiry timer. Returns the secret, or `None` if it did not
+/// exist.
+///
+/// Fails if the secret's row cannot be read.
 pub(super) fn forget(tx: &mut Tx<'_>, id: TokenId) -> Result<Option<Enrolment>, StoreError> {
-    let Some(held) = table::get(&tx.over, id)? else { return Ok(None) };
+    let Some(enrolment) = table::get(&tx.over, id)? else { return Ok(None) };
     table::delete(&mut tx.over, id);
-    if let Some(expires) = held.expires {
+    if let Some(expires) = enrolment.expires {
         timeline::delete(&mut tx.over, Due::Enrolment, expires, &id.0);
     }
-    Ok(Some(held))
+    Ok(Some(enrolment))
 }
 
-/// Ends all of them: a restored or recovered truth may have missed their use or their revocation.
+/// Deletes all enrolment secrets. A restored or recovered cluster needs this, because its state may
+/// have missed their use or revocation.
+///
+/// Fails if the secrets cannot be read.
 pub(super) fn forget_all(tx: &mut Tx<'_>) -> Result<(), StoreError> {
-    table::all(&tx.over)?.iter().try_for_each(|held| forget(tx, held.id).map(drop))
+    for enrolment in table::all(&tx.over)? {
+        forget(tx, enrolment.id)?;
+    }
+    Ok(())
 }
 
+/// Stores the enrolment secrets in `request`, replacing existing secrets with the same ids. Fails
+/// with `Invalid` if the request exceeds a limit.
 fn allow(tx: &mut Tx<'_>, request: &EnrolmentRequest) -> Result<(), Stop> {
     let EnrolmentRequest { keys, grain, minions, uses, ttl_ms } = request;
+
+    // Each row is a description, a value and a maximum. The value must be from 1 to the maximum.
     let bounds = [
         ("secrets", keys.len() as u64, SECRETS_PER_REQUEST_MAX as u64),
         (
@@ -120,16 +138,19 @@ fn allow(tx: &mut Tx<'_>, request: &EnrolmentRequest) -> Result<(), Stop> {
     Ok(())
 }
 
+/// Accepts the pending key of `minion` if `proof` shows that the minion has a valid enrolment
+/// secret, and counts one use of that secret. Fails with `CommandError::Token` otherwise.
 fn redeem(tx: &mut Tx<'_>, minion: &MinionId, proof: &Proof) -> Result<Option<KeyRecord>, Stop> {
-    let pending = tx
+    let pending_key = tx
         .index
         .keys
         .get(minion)
-        .filter(|held| held.state == KeyState::Pending)
-        .map(|held| held.public_key);
+        .filter(|record| record.state == KeyState::Pending)
+        .map(|record| record.public_key);
 
-    let found = table::get(&tx.over, proof.id)?.zip(pending);
-    let Some((held, key)) = found.filter(|(held, key)| held.admits(minion, key, proof, tx.time))
+    let found = table::get(&tx.over, proof.id)?.zip(pending_key);
+    let Some((enrolment, key)) =
+        found.filter(|(enrolment, key)| enrolment.admits(minion, key, proof, tx.time))
     else {
         return Err(CommandError::Token(format!(
             "{minion} has no pending key that this secret lets in"
@@ -137,15 +158,17 @@ fn redeem(tx: &mut Tx<'_>, minion: &MinionId, proof: &Proof) -> Result<Option<Ke
         .into());
     };
 
-    let by = match &held.grain {
+    let accepted_by = match &enrolment.grain {
         Some(grain) => format!("autosign_grains {grain}"),
-        None => format!("enrolment token {}", held.id),
+        None => format!("enrolment token {}", enrolment.id),
     };
-    match held.uses {
-        Some(..=1) => drop(forget(tx, held.id)?),
-        Some(uses) => table::put(&mut tx.over, Enrolment { uses: Some(uses - 1), ..held }),
+
+    // The last use deletes the secret. A secret without a count has unlimited uses.
+    match enrolment.uses {
+        Some(..=1) => drop(forget(tx, enrolment.id)?),
+        Some(uses) => table::put(&mut tx.over, Enrolment { uses: Some(uses - 1), ..enrolment }),
         None => {}
     }
 
-    Ok(key::accept(tx, minion, &key.fingerprint(), &by)?)
+    Ok(key::accept(tx, minion, &key.fingerprint(), &accepted_by)?)
 }

@@ -1,9 +1,14 @@
-//! Which revision of files and pillar each environment has, and which earlier ones stay usable.
+//! Tracks the current revision (a git commit) of each environment of files and pillar, and the
+//! earlier revisions that jobs may still use.
 //!
-//! **Invariants.** A revision follows exactly the one that its maker read: of two made from the
-//! same one, the second is refused. Usable are the newest [`REVISIONS_KEPT`] of each environment,
-//! and those that open work names. A token adds an environment only while it leaves at least as
-//! many free as it has, and the last ones are for admins (ADR 50).
+//! # Invariants
+//!
+//! - Updates are compare-and-swap. If two new revisions are based on the same one, the second is
+//!   rejected.
+//! - The newest [`REVISIONS_KEPT`] revisions of each environment stay usable, and so do the
+//!   revisions that open jobs refer to.
+//! - A token may add an environment only while it has added fewer than are still free. The last
+//!   environments are reserved for admins (ADR 50).
 
 use super::{Stop, Tx};
 use crate::command::{CommandError, Effect, Reply};
@@ -22,9 +27,14 @@ use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::BTreeSet;
 
-/// Environments of each tree that only an admin may add.
+/// The number of environments in each tree (files or pillar) that are reserved for admins to add.
 const ENVIRONMENTS_RESERVED: usize = 16;
 
+/// Applies a command that gives an environment a new revision, removes an environment, or drops
+/// revisions whose content was lost.
+///
+/// Fails if the environment has changed concurrently, if a limit is exceeded, or if the new
+/// revision's content may no longer be stored on its masters.
 pub(super) fn apply(
     tx: &mut Tx<'_>,
     command: &FilesCommand,
@@ -34,6 +44,8 @@ pub(super) fn apply(
         FilesCommand::Advance { advance, holders, held_until } => {
             let mut row = unmoved(tx.index, advance.tree, &advance.environment, advance.previous)?;
             check_limits(tx.index, advance)?;
+
+            // A new environment counts against its creator's share, unless the creator is an admin.
             if advance.previous.is_none() {
                 check_share(tx.index, advance, actor)?;
                 row.creator =
@@ -65,32 +77,37 @@ pub(super) fn apply(
     Ok(Reply::Done)
 }
 
-/// Drops the revisions that are usable no longer. Also used by ticks, because open work ends.
+/// Drops each revision that is neither among the newest of its environment nor used by an open job.
+/// Ticks call this too, because jobs finish over time.
+///
+/// Fails only on a storage error.
 pub(super) fn prune(tx: &mut Tx<'_>) -> Result<(), StoreError> {
-    let kept = |row: &EnvironmentRow| if row.removed { 0 } else { REVISIONS_KEPT };
-    let long: Vec<_> = tx
+    let retained_count = |row: &EnvironmentRow| if row.removed { 0 } else { REVISIONS_KEPT };
+    let over_limit: Vec<_> = tx
         .index
         .environments
         .values()
-        .filter(|row| row.revisions.len() > kept(row))
+        .filter(|row| row.revisions.len() > retained_count(row))
         .cloned()
         .collect();
-    if long.is_empty() {
+    if over_limit.is_empty() {
         return Ok(());
     }
 
-    let named = named_by_open_work(tx)?;
-    for mut row in long {
-        let before = row.revisions.len();
-        for old in row.revisions.split_off(kept(&row)) {
-            if named.contains(&old.commit)
+    let in_use = named_by_open_work(tx)?;
+    for mut row in over_limit {
+        let count_before = row.revisions.len();
+
+        // Cut off the older revisions, but put back one copy of each commit that is in use.
+        for old in row.revisions.split_off(retained_count(&row)) {
+            if in_use.contains(&old.commit)
                 && row.revisions.iter().all(|newer| newer.commit != old.commit)
             {
                 row.revisions.push(old);
             }
         }
 
-        if row.revisions.len() < before {
+        if row.revisions.len() < count_before {
             environment::put(&mut tx.over, &mut tx.index.environments, row);
         }
     }
@@ -98,12 +115,15 @@ pub(super) fn prune(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The revisions that must stay usable however old they are.
+/// Returns the revisions that open jobs refer to. These must stay usable regardless of their age.
 fn named_by_open_work(tx: &Tx<'_>) -> Result<BTreeSet<ObjectId>, StoreError> {
     Ok(tx.index.open.values().flat_map(|open| &open.revisions).copied().collect())
 }
 
-/// Refuses work that names a revision which masters may have deleted.
+/// Checks that all `revisions` are still usable.
+///
+/// Fails with `NotFound` for a revision that was pruned, because masters may have deleted its
+/// files.
 pub(super) fn require_usable(index: &Index, revisions: &Revisions) -> Result<(), CommandError> {
     for (tree, named) in
         [(TreeKind::Files, &revisions.files), (TreeKind::Pillar, &revisions.pillar)]
@@ -125,20 +145,27 @@ pub(super) fn require_usable(index: &Index, revisions: &Revisions) -> Result<(),
     Ok(())
 }
 
-/// Whether `granted` allows `command`. Removing an environment rewrites its history.
-pub(super) fn permit(granted: &Grant, who: &str, command: &FilesCommand) -> Result<(), Denied> {
+/// Checks whether `granted`, the permissions of the actor named `actor_name`, allow `command`.
+/// Removing an environment counts as a force push, because it rewrites history.
+///
+/// Fails if the permission is missing.
+pub(super) fn permit(
+    granted: &Grant,
+    actor_name: &str,
+    command: &FilesCommand,
+) -> Result<(), Denied> {
     match command {
         FilesCommand::Advance { advance, .. } => {
-            granted.may_push(who, advance.tree, &advance.environment, advance.forced)
+            granted.may_push(actor_name, advance.tree, &advance.environment, advance.forced)
         }
         FilesCommand::Remove { tree, environment, .. } => {
-            granted.may_push(who, *tree, environment, true)
+            granted.may_push(actor_name, *tree, environment, true)
         }
-        FilesCommand::Forget { .. } => granted.require(who, Role::Admin),
+        FilesCommand::Forget { .. } => granted.require(actor_name, Role::Admin),
     }
 }
 
-/// Action and target in the audit log.
+/// Returns the action and the target of `command` for the audit log.
 pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, String) {
     match command {
         FilesCommand::Advance { advance, .. } => (
@@ -152,7 +179,8 @@ pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, 
     }
 }
 
-/// Both revisions, and both commits of the source that moved.
+/// Describes a push for the audit log. The text gives the old and new revision, and the old and new
+/// commit of the first source that changed.
 fn describe_advance(index: &Index, advance: &Advance) -> String {
     let row = index.environments.get(&(advance.tree, advance.environment.clone()));
     let before = row.and_then(|row| {
@@ -183,7 +211,10 @@ fn describe_advance(index: &Index, advance: &Advance) -> String {
     text
 }
 
-/// The row of an environment, if its current revision still has the version `previous`.
+/// Returns a copy of an environment's row, or an empty row for an unknown environment.
+///
+/// Fails with `Conflict` unless the environment's current revision has the version `previous`.
+/// `None` means that the environment is expected not to exist.
 fn unmoved(
     index: &Index,
     tree: TreeKind,
@@ -213,6 +244,8 @@ fn unmoved(
     )))
 }
 
+/// Checks a new revision against the limits on the number of sources, the length of their names,
+/// and the number of environments.
 fn check_limits(index: &Index, advance: &Advance) -> Result<(), CommandError> {
     let Advance { tree, environment, sources, .. } = advance;
     let too_long = |source: &Source| {
@@ -241,8 +274,10 @@ fn check_limits(index: &Index, advance: &Advance) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Refuses a new environment that would take the reserve of admins, or more than half of what a
-/// token has found free.
+/// Checks that `actor` may add another environment. Admins always may.
+///
+/// Fails with `Conflict` if only the environments reserved for admins are left, or if the actor's
+/// token has already added as many environments as are still free.
 fn check_share(
     index: &Index,
     advance: &Advance,
@@ -262,7 +297,7 @@ fn check_share(
         )));
     }
 
-    // Watched master lists and remotes have no token: an admin has configured them.
+    // Watched directories and git remotes have no token, because an admin has configured them.
     let Some(Actor { name, .. }) = actor else { return Ok(()) };
     let owned = present().filter(|row| row.creator.as_ref() == Some(name)).count();
     if owned >= free {
@@ -275,8 +310,10 @@ fn check_share(
     Ok(())
 }
 
-/// A proposal can be late by any time. Meanwhile its holders may have cleaned up, or left the
-/// cluster.
+/// Checks that the masters in `holders` can still be relied on to store `commit`.
+///
+/// A proposal can be delayed for any length of time. This fails if `held_until` has passed, because
+/// the holders may have deleted the commit since. It also fails if a holder has left the cluster.
 fn check_holders(
     tx: &Tx<'_>,
     commit: ObjectId,
@@ -305,6 +342,7 @@ fn check_holders(
     Ok(())
 }
 
+/// Removes the `lost` revisions from every environment that lists them.
 fn forget(tx: &mut Tx<'_>, lost: &[(TreeKind, ObjectId)]) {
     let lost: BTreeSet<_> = lost.iter().copied().collect();
     for ((tree, _), mut row) in tx.index.environments.clone() {
@@ -316,6 +354,7 @@ fn forget(tx: &mut Tx<'_>, lost: &[(TreeKind, ObjectId)]) {
     }
 }
 
+/// Stores an environment's row, and emits an effect with its current revision.
 fn announce(tx: &mut Tx<'_>, row: EnvironmentRow) {
     let commit = row.current().map(|current| current.commit);
     tx.effects.push(Effect::Files { tree: row.tree, environment: row.name.clone(), commit });

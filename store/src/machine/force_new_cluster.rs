@@ -1,12 +1,12 @@
-//! A master carries the truth on alone: after a restore from a backup, or after the others were
-//! lost for good.
+//! Lets a single master continue the replicated state on its own, after a restore from a backup or
+//! after the permanent loss of the other masters.
 //!
-//! What the former masters signed is void from here on (minions enforce the generation), so nothing
-//! that only they could carry on stays open: jobs are cancelled, tokens are dropped. What minions
-//! and operators rely on stays as it is.
+//! The cluster's generation increases, and minions then reject whatever the former masters signed.
+//! Work that only those masters could continue is therefore ended: open jobs are cancelled and join
+//! tokens are deleted. The data that minions and operators rely on is unchanged.
 //!
-//! The work is bounded by what is open, not by what is held; it happens once in the life of a
-//! generation.
+//! The cost depends on the amount of open work, not on the amount of stored data. It is paid once
+//! per generation.
 
 use super::{Stop, Tx, job, master as masters};
 use crate::command::CommandError;
@@ -18,23 +18,33 @@ use saltern_wire::job::Progress;
 use saltern_wire::master::MasterList;
 use saltern_wire::{ClusterId, JobId, MasterId, Ordinal};
 
-/// Master ids that are passed over: the former masters may have given out some that this copy of
-/// the truth does not know. More than a cluster ever has, times a lifetime of replacements; a
-/// multiple of the slots of jids.
+/// The number of master ids to skip when a new cluster is forced.
+///
+/// The former masters may have assigned ids that this copy of the state does not contain. The
+/// number exceeds what a cluster uses in a lifetime of replacing masters. It is a multiple of the
+/// number of master slots in a jid.
 const IDS_SKIPPED: u64 = 1000;
 
+/// Replaces all masters with the single master in `master_list`, and ends the work that depended on
+/// the former masters.
+///
+/// `cluster` is the cluster id from now on. `ca` holds the CA to use from now on, but still has the
+/// former cluster id.
+///
+/// Fails unless the list is signed by that CA, has a higher generation and has exactly one master.
+/// If the cluster id changes, the list must also name the former cluster as its predecessor.
 pub(super) fn apply(
     tx: &mut Tx<'_>,
     cluster: ClusterId,
     ca: CaRow,
     master_list: &Signed<MasterList>,
 ) -> Result<(), Stop> {
-    let held = masters::held(tx)?;
+    let current = masters::held(tx)?;
     let next = masters::read(master_list, &ca.public_key, cluster)?;
-    if next.generation <= held.generation {
+    if next.generation <= current.generation {
         return Err(CommandError::Conflict(format!(
             "the master list has generation {}, it must be above {}",
-            next.generation, held.generation
+            next.generation, current.generation
         ))
         .into());
     }
@@ -55,15 +65,17 @@ pub(super) fn apply(
         .into());
     };
 
+    // Cancel the open jobs, and delete the secrets with which masters and minions could join.
     cancel_jobs(tx)?;
     drop_tokens(tx)?;
     super::enrolment::forget_all(tx)?;
     if cluster != ca.cluster {
-        // A backup may be older than a revocation; the operator who restored it gives out tokens
-        // anew.
+        // The backup may be older than a token's revocation, so the operator must issue new API
+        // tokens.
         super::access::drop_all(tx);
     }
 
+    // Replace all masters with the new one.
     for (id, _) in master::all(&tx.over)? {
         master::delete(&mut tx.over, id);
     }
@@ -80,6 +92,8 @@ pub(super) fn apply(
     let next_id =
         tx.index.next_master.max(first_master.id.0.saturating_add(1)).saturating_add(IDS_SKIPPED);
     masters::put_next_master(tx, next_id);
+
+    // The new master alone holds the CA's key.
     super::secret::hold_alone(tx, first_master.id, ca.public_key)?;
     super::secret::forget_drawn(tx)?;
     let row = CaRow { cluster, ..ca };
@@ -89,23 +103,24 @@ pub(super) fn apply(
     Ok(())
 }
 
-/// The id that the master of a restored cluster takes: one that no master of the former one has.
+/// Returns the id for the master of a restored cluster. No master of the former cluster has this
+/// id. `next_master` is the next unassigned id according to the backup.
 pub(crate) fn fresh_id(next_master: u64) -> MasterId {
     MasterId(next_master.saturating_add(IDS_SKIPPED))
 }
 
-/// No master will offer them any more. An answer that is on its way is recorded all the same when
-/// it comes.
+/// Cancels all open jobs, because no master will offer them any more. A return that is already on
+/// its way is still recorded when it arrives.
 fn cancel_jobs(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let open: Vec<JobId> = tx.index.open.keys().copied().collect();
     for jid in open {
-        let owing = tx
+        let outstanding = tx
             .index
             .open
             .get(&jid)
             .map(|open| &(&open.waiting | &open.accepted) | &open.held)
             .unwrap_or_default();
-        for ordinal in &owing {
+        for ordinal in &outstanding {
             job::settle(tx, jid, Ordinal(ordinal), Progress::Cancelled)?;
         }
         job::close_if_done(tx, jid)?;
@@ -114,6 +129,7 @@ fn cancel_jobs(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
+/// Deletes all join tokens.
 fn drop_tokens(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     for (hash, expires) in master::all_tokens(&tx.over)? {
         masters::forget_token(tx, expires, &hash);

@@ -1,18 +1,19 @@
-//! Jobs: open and accept, and the bookkeeping of who still owes an answer.
+//! Opens jobs, records their acceptance, and tracks the minions whose returns are outstanding.
 //!
 //! ```text
-//!   held ─▶ waiting ── Accept ──▶ accepted ── Record ──▶ returned | failed | interrupted
-//!             │  └──────────────── Record ─────────────▶       ▲
-//!             ├── Tick after the TTL ──▶ expired ──── Record ──┤
-//!             ├── key gone (also from accepted) ─▶ unreachable ┤
-//!             └── End ─▶ killed ──────────────────── Record ───┘
+//!   queued ─▶ waiting ── Accept ──▶ accepted ── Record ──▶ returned | failed | interrupted
+//!               │  └──────────────── Record ─────────────▶       ▲
+//!               ├── Tick after the TTL ──▶ expired ──── Record ──┤
+//!               ├── key gone (also from accepted) ─▶ unreachable ┤
+//!               └── End ─▶ killed ──────────────────── Record ───┘
 //! ```
 //!
-//! Held is where the minions of a batch job begin ([`super::batch`]).
+//! Minions start as queued only in a batch ([`super::batch`]) or a deployment. A minion is
+//! *settled* once the job no longer waits for it, whether or not it has returned.
 //!
-//! **Invariant (P5).** A targeted minion is in exactly one of these: its row in the table of
-//! progress, or waiting if it has none (held, in a batch job); `Index::open` mirrors the states in
-//! which it owes an answer.
+//! **Invariant (P5).** A targeted minion is in exactly one of these states. Its row in the progress
+//! table gives the state. Without a row it is waiting, or queued in a batch or deployment.
+//! `Index::open` mirrors the states in which a return is outstanding.
 
 use super::{Stop, Tx, batch, deployment};
 use crate::command::{CommandError, Effect, Reply};
@@ -32,45 +33,51 @@ use saltern_wire::plan::deployment_scope;
 use saltern_wire::{JobId, MinionId, Ordinal};
 use std::sync::Arc;
 
-/// Opens a job for all of its minions, or for so many of them at a time. `token`: under which it is
-/// opened.
+/// Opens a job for its targeted minions that have an accepted key. With a `batch_policy`, the job
+/// is offered to only some of them at a time. `token` is the API token that submitted the job, if
+/// any.
+///
+/// Fails if the job or its batch policy is invalid, if no accepted minion is targeted, or if too
+/// many jobs are open.
 pub(super) fn open(
     tx: &mut Tx<'_>,
     job: &Signed<Job>,
     batch_policy: Option<BatchPolicy>,
     token: Option<TokenId>,
 ) -> Result<Reply, Stop> {
-    let intent = check(tx, job)?;
+    let decoded_job = check(tx, job)?;
     if let Some(batch_policy) = &batch_policy {
         batch::check(batch_policy)?;
     }
 
-    // Minions wait for their slots only if the signed job tells them to.
-    if intent.batched != batch_policy.is_some() {
+    // Minions wait for a batch slot only if the signed job is marked as batched.
+    if decoded_job.batched != batch_policy.is_some() {
         let message = format!(
             "the job {} must be marked as batched exactly if it is opened in a batch",
-            intent.jid
+            decoded_job.jid
         );
         return Err(CommandError::Invalid(message).into());
     }
 
-    let scope = deployment_scope(&intent.invocation());
+    // Only a deployment has a scope.
+    let scope = deployment_scope(&decoded_job.invocation());
     if scope.is_some() && batch_policy.is_some() {
         let message = "a deployment takes no batch, whose places absent minions would keep: \
                        apply a plan in batches";
         return Err(CommandError::Invalid(message.into()).into());
     }
 
-    let jid = intent.jid;
-    let mut expected = &intent.targets & &tx.index.accepted;
+    let jid = decoded_job.jid;
+    let mut expected = &decoded_job.targets & &tx.index.accepted;
 
-    // Rows have one form for one set, however a job's came: what masters hold is compared by its
-    // bytes.
+    // Normalize the bitmap, so that equal sets are stored as equal bytes. Replicas compare their
+    // rows byte by byte.
     expected.remove_run_compression();
     if expected.is_empty() {
         return Err(CommandError::NoTargets.into());
     }
 
+    // Enforce the limit on open jobs, and this token's share of it.
     let max = tx.index.settings.open_jobs_max;
     tx.index.open_by.check(token.as_ref(), max).map_err(|full| {
         CommandError::Limit(match full {
@@ -88,6 +95,7 @@ pub(super) fn open(
         })
     })?;
 
+    // Store the job and schedule its expiry.
     let row = JobRow {
         job: job.clone(),
         opened: tx.time,
@@ -99,29 +107,33 @@ pub(super) fn open(
     };
 
     job::put(&mut tx.over, jid, &row);
-    let expires = intent.expires();
+    let expires = decoded_job.expires();
     timeline::put(&mut tx.over, Due::Acceptance, expires, &jid.to_bytes());
     if tx.index.newest_job.is_none_or(|newest| newest < jid) {
         tx.index.newest_job = Some(jid);
         meta::put_bytes(&mut tx.over, meta::NEWEST_JOB, &jid.to_bytes());
     }
 
+    // Track the job in memory. The minions of a batch or deployment start out queued.
     let minions = names(tx, &row.expected);
-    let none = RoaringBitmap::new;
+    let empty_set = RoaringBitmap::new;
     let batch = batch_policy
         .map(|batch_policy| Box::new(BatchProgress::new(batch_policy, row.expected.len())));
-    let (waiting, held) =
-        if row.holds() { (none(), row.expected.clone()) } else { (row.expected.clone(), none()) };
+    let (waiting, held) = if row.holds() {
+        (empty_set(), row.expected.clone())
+    } else {
+        (row.expected.clone(), empty_set())
+    };
     let open = OpenJob {
         opened: tx.time,
         token,
         expires,
-        revisions: OpenJob::revisions_of(&intent),
+        revisions: OpenJob::revisions_of(&decoded_job),
         waiting,
         held,
         expected: row.expected,
-        accepted: none(),
-        partial: none(),
+        accepted: empty_set(),
+        partial: empty_set(),
         returned: 0,
         stand: JobStatus::default(),
         more: None,
@@ -132,12 +144,17 @@ pub(super) fn open(
     tx.index.put_open(jid, open);
     tx.closed.remove(&jid);
     tx.effects.push(Effect::JobOpened { job: job.clone(), jid });
+
+    // Offer the first slots of a batch, or let a deployment replace older ones.
     batch::go_on(tx, jid)?;
     deployment::supersede(tx, jid)?;
     Ok(Reply::Opened { jid, minions })
 }
 
-/// Everything about a job that can be refused without looking at its targets.
+/// Decodes `job` and runs all checks that do not depend on its targets.
+///
+/// Fails if the job is too large or malformed, belongs to another cluster, comes from a removed
+/// master, reuses a jid, or refers to a revision of files that is no longer usable.
 fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
     if job.len() > JOB_BYTES_MAX {
         return Err(CommandError::Limit(format!(
@@ -147,53 +164,57 @@ fn check(tx: &Tx<'_>, job: &Signed<Job>) -> Result<Job, Stop> {
         .into());
     }
 
-    let intent = job
+    let decoded_job = job
         .peek()
         .map_err(|error| CommandError::Invalid(format!("the job cannot be read: {error}")))?;
     if let Some(ca) = &tx.index.ca
-        && ca.cluster != intent.cluster
+        && ca.cluster != decoded_job.cluster
     {
         return Err(CommandError::Invalid(format!(
             "the job {} belongs to the cluster {}, this is {}",
-            intent.jid, intent.cluster, ca.cluster
+            decoded_job.jid, decoded_job.cluster, ca.cluster
         ))
         .into());
     }
 
-    // A master that was removed takes nothing any more: minions would not believe it.
+    // Reject a job from a removed master, because minions would not trust it.
     let is_bootstrapped = tx.index.ca.is_some();
-    if is_bootstrapped && !master::is_known(&tx.over, intent.master)? {
+    if is_bootstrapped && !master::is_known(&tx.over, decoded_job.master)? {
         return Err(CommandError::Limit(format!(
             "the master {}, which took the job {}, is not one of the cluster (any more): \
              ask another one",
-            intent.master, intent.jid
+            decoded_job.master, decoded_job.jid
         ))
         .into());
     }
 
-    if intent.function.is_empty() || intent.function.len() > FUNCTION_NAME_BYTES_MAX {
+    if decoded_job.function.is_empty() || decoded_job.function.len() > FUNCTION_NAME_BYTES_MAX {
         return Err(CommandError::Invalid(format!(
             "the function's name has {} bytes, it must have 1 to {FUNCTION_NAME_BYTES_MAX}",
-            intent.function.len()
+            decoded_job.function.len()
         ))
         .into());
     }
 
-    if tx.index.open.contains_key(&intent.jid) || job::get(&tx.over, intent.jid)?.is_some() {
+    if tx.index.open.contains_key(&decoded_job.jid)
+        || job::get(&tx.over, decoded_job.jid)?.is_some()
+    {
         return Err(CommandError::Conflict(format!(
             "there is a job {} already; submit it again",
-            intent.jid
+            decoded_job.jid
         ))
         .into());
     }
 
-    if let Some(revisions) = &intent.revisions {
+    if let Some(revisions) = &decoded_job.revisions {
         super::files::require_usable(tx.index, revisions)?;
     }
 
-    Ok(intent)
+    Ok(decoded_job)
 }
 
+/// Records that minions have accepted jobs. Ignores each pair in `accepted` whose job is not open
+/// or whose minion is not waiting for it. Never fails.
 pub(super) fn accept(tx: &mut Tx<'_>, accepted: &[(JobId, Ordinal)]) -> Result<Reply, Stop> {
     let mut changed = Vec::new();
     for (jid, ordinal) in accepted {
@@ -216,16 +237,19 @@ pub(super) fn accept(tx: &mut Tx<'_>, accepted: &[(JobId, Ordinal)]) -> Result<R
     Ok(Reply::Done)
 }
 
-/// The minion will not answer what it owes: its key or its journal is gone.
+/// Marks a minion as unreachable in every open job that waits for it. The minion cannot return any
+/// more, because its key or its journal of jobs is gone.
+///
+/// Fails only on a storage error.
 pub(super) fn lose(tx: &mut Tx<'_>, ordinal: Ordinal) -> Result<(), StoreError> {
-    let owed: Vec<JobId> = tx
+    let outstanding_jobs: Vec<JobId> = tx
         .index
         .open
         .iter()
         .filter(|(_, open)| open.is_owed_by(ordinal))
         .map(|(jid, _)| *jid)
         .collect();
-    for jid in owed {
+    for jid in outstanding_jobs {
         batch::pause_if_running(tx, jid, ordinal);
         settle(tx, jid, ordinal, Progress::Unreachable)?;
         close_if_done(tx, jid)?;
@@ -233,7 +257,8 @@ pub(super) fn lose(tx: &mut Tx<'_>, ordinal: Ordinal) -> Result<(), StoreError> 
     Ok(())
 }
 
-/// Settles a minion that owes an answer without one.
+/// Stops waiting for a minion's return, and records `progress` (such as expired or killed) as its
+/// state in the job. Does nothing if the job is not open. Never fails.
 pub(super) fn settle(
     tx: &mut Tx<'_>,
     jid: JobId,
@@ -247,17 +272,22 @@ pub(super) fn settle(
     Ok(())
 }
 
-/// Whether the job is open, and `ordinal` has not answered it.
+/// Returns whether the job is open and still waits for a return from the minion `ordinal`.
 pub(super) fn is_owed(tx: &Tx<'_>, jid: JobId, ordinal: Ordinal) -> bool {
     tx.index.open.get(&jid).is_some_and(|open| open.is_owed_by(ordinal))
 }
 
-/// Says how far `ordinal` has come since now.
+/// Stores the progress of the minion `ordinal` in a job, stamped with the current logical time.
 pub(super) fn put_progress(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, progress: Progress) {
     job::put_progress(&mut tx.over, jid, ordinal, ProgressRow { progress, since: tx.time });
 }
 
-/// Puts the first result in place of whatever stood there.
+/// Records `progress` as the result of a minion's first return, and counts that return.
+///
+/// The result replaces any earlier state, such as expired, even if the job is already closed. In a
+/// batch with `failhard`, a failure ends the job.
+///
+/// Fails if the row of a closed job cannot be read.
 pub(super) fn put_result(
     tx: &mut Tx<'_>,
     jid: JobId,
@@ -274,22 +304,28 @@ pub(super) fn put_result(
         return Ok(());
     }
 
+    // This is a late return for a closed job.
     if let Some(end) = job::end(&tx.over, jid)? {
         job::put_end(&mut tx.over, jid, EndRow { returned: end.returned + 1, ..end });
     }
     Ok(())
 }
 
-/// After a minion was settled: starts the next turns, and closes the job if every minion is
-/// settled.
+/// Advances a job after a minion was settled, and closes the job if it waits for no more minions.
+/// Advancing offers the freed batch slot, or the minion's next deployment.
+///
+/// Fails only on a storage error.
 pub(super) fn close_if_done(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreError> {
     batch::go_on(tx, jid)?;
     if tx.index.open.get(&jid).is_some_and(|open| open.scope.is_some()) {
         deployment::release(tx);
     }
+
     if !tx.index.open.get(&jid).is_some_and(OpenJob::is_done) {
         return Ok(());
     }
+
+    // Close the job: record its end, cancel its timers and start its retention period.
     let Some(open) = tx.index.remove_open(jid) else { return Ok(()) };
     job::put_end(
         &mut tx.over,
@@ -304,7 +340,10 @@ pub(super) fn close_if_done(tx: &mut Tx<'_>, jid: JobId) -> Result<(), StoreErro
     Ok(())
 }
 
-/// Who has to answer the job; `None` if the truth does not hold it.
+/// Returns the ordinals of the minions that a job targets, or `None` if the job is not in the
+/// tables.
+///
+/// Fails if the job's row cannot be read.
 pub(super) fn expected(tx: &Tx<'_>, jid: JobId) -> Result<Option<Arc<RoaringBitmap>>, StoreError> {
     if let Some(open) = tx.index.open.get(&jid) {
         return Ok(Some(Arc::new(open.expected.clone())));
@@ -315,14 +354,14 @@ pub(super) fn expected(tx: &Tx<'_>, jid: JobId) -> Result<Option<Arc<RoaringBitm
     Ok(job::get(&tx.over, jid)?.map(|row| Arc::new(row.expected)))
 }
 
-/// Whether pieces of a long answer of `ordinal` may be held, without the rest; what is known of an
-/// open job is exact.
+/// Returns whether an incomplete multi-part return of the minion `ordinal` may be stored for the
+/// job. The result is exact for an open job, and always `true` for any other job.
 pub(super) fn may_be_partial(tx: &Tx<'_>, jid: JobId, ordinal: Ordinal) -> bool {
     tx.index.open.get(&jid).is_none_or(|open| open.partial.contains(ordinal.0))
 }
 
-/// Notes that pieces of a long answer of `ordinal` are held without the rest, or that they are no
-/// longer.
+/// Records whether an incomplete multi-part return of the minion `ordinal` is stored for the job.
+/// Does nothing if the job is not open.
 pub(super) fn note_partial(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, is_partial: bool) {
     let Some(open) = tx.index.open.get_mut(&jid) else { return };
     if is_partial {
@@ -335,16 +374,20 @@ pub(super) fn note_partial(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal, is_par
 /// A minion's involvement in a job for which a return arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Involvement {
-    /// The truth does not hold the job.
+    /// The job is not in the tables.
     NoJob,
-    /// It is not among those who have to answer.
+    /// The job does not target the minion.
     Untargeted,
-    /// It owes an answer, so none is recorded.
+    /// The job still waits for the minion, so no return of the minion is stored yet.
     Owing,
-    /// It was settled, with an answer or without.
+    /// The job targets the minion but no longer waits for it. The minion may or may not have
+    /// returned.
     Settled,
 }
 
+/// Returns how the minion `ordinal` is involved in the job `jid`.
+///
+/// Fails if the job's row cannot be read.
 pub(super) fn standing(
     tx: &mut Tx<'_>,
     jid: JobId,
@@ -359,18 +402,19 @@ pub(super) fn standing(
     }
 
     let expected = expected(tx, jid)?;
-    let standing = match &expected {
+    let involvement = match &expected {
         None => Involvement::NoJob,
         Some(expected) if expected.contains(ordinal.0) => Involvement::Settled,
         Some(_) => Involvement::Untargeted,
     };
 
-    // A batch of late returns is often about one job: its record is read once.
+    // Late returns often arrive together for one job, so cache its targets to read its row only
+    // once.
     tx.closed.insert(jid, expected);
-    Ok(standing)
+    Ok(involvement)
 }
 
-/// The names behind `ordinals`, sorted.
+/// Returns the sorted ids of the minions with these `ordinals`.
 pub(super) fn names(tx: &Tx<'_>, ordinals: &RoaringBitmap) -> Vec<MinionId> {
     let mut names: Vec<_> = ordinals.iter().filter_map(|number| tx.name(Ordinal(number))).collect();
     names.sort_unstable();

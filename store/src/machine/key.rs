@@ -1,14 +1,19 @@
-//! Minion keys: submit, accept, reject, delete.
+//! The life cycle of minion keys, which are submitted, accepted, rejected and deleted.
 //!
 //! ```text
 //!             ┌──────── delete ◀──── any state
-//!   submit ─▶ pending ─ accept ─▶ accepted ─ reject ─▶ rejected ─ accept ─▶ accepted (same ordinal)
-//!      └────▶ denied (the id belongs to another key) ─ accept ─▶ accepted, and the other key becomes denied
+//!   submit ─▶ pending ─ accept ─▶ accepted ─ reject ─▶ rejected ─ accept ─▶ accepted
+//!      │                                                                 (same ordinal)
+//!      └────▶ denied (another key has the id) ─ accept ─▶ accepted (the other key is denied)
 //! ```
 //!
-//! **Invariants.** An id has at most one key that is not denied. Ordinals are dense from 1 and
-//! never given twice. A minion that loses its acceptance while it owes answers is unreachable for
-//! those jobs from that entry on.
+//! # Invariants
+//!
+//! - A minion id has at most one key that is not denied.
+//! - A key gets an *ordinal*, the minion's number, when it is first accepted. Ordinals count up
+//!   from 1 without gaps and are never reused.
+//! - When a minion's key stops being accepted, the same log entry marks the minion as unreachable
+//!   in all jobs that wait for it.
 
 use super::{Stop, Tx, job};
 use crate::command::{CommandError, Effect, KeyCommand, Reply};
@@ -23,9 +28,13 @@ use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::DENIED_KEYS_PER_ID_MAX;
 use saltern_wire::{MinionId, Ordinal};
 
-/// Who decided when the setting `auto_accept` did.
+/// The name recorded as the decider of a key that the `auto_accept` setting accepted.
 const AUTO_ACCEPT: &str = "auto_accept";
 
+/// Applies a command on minion keys. The reply lists the keys that changed.
+///
+/// Fails if there are too many pending or denied keys, if an enrolment command is rejected, or on a
+/// storage error.
 pub(super) fn apply(tx: &mut Tx<'_>, command: &KeyCommand) -> Result<Reply, Stop> {
     let mut changed = Vec::new();
     match command {
@@ -56,6 +65,11 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &KeyCommand) -> Result<Reply, Stop
     Ok(Reply::Keys(changed))
 }
 
+/// Registers a key that a minion has presented from the address `source`.
+///
+/// The key becomes pending, or accepted if `auto_accept` is set, or denied if another key has the
+/// minion id. Returns the new record, or `None` if the key was already known. Fails if there are
+/// too many pending or denied keys.
 fn submit(
     tx: &mut Tx<'_>,
     minion: &MinionId,
@@ -75,7 +89,7 @@ fn submit(
     };
 
     match tx.index.keys.get(minion) {
-        Some(held) if held.public_key == public_key => return Ok(None),
+        Some(existing) if existing.public_key == public_key => return Ok(None),
         Some(_) => return deny(tx, record),
         None => {}
     }
@@ -93,7 +107,9 @@ fn submit(
     Ok(Some(record))
 }
 
-/// Refuses one more pending key from `source` if there is no place for it.
+/// Checks that there is capacity for one more pending minion key from the address `source`.
+///
+/// Fails with `Limit` if `pending_keys_max` is reached or the address has used up its share of it.
 pub(crate) fn check_pending(index: &Index, source: Option<&String>) -> Result<(), CommandError> {
     let max = index.settings.pending_keys_max;
     index.pending.check(source, max).map_err(|full| {
@@ -113,17 +129,18 @@ pub(crate) fn check_pending(index: &Index, source: Option<&String>) -> Result<()
     })
 }
 
-/// Remembers a key for an id that belongs to another one.
+/// Stores `record` as a denied key, because its minion id belongs to another key. Returns `None` if
+/// the key is already denied. Fails if the id has too many denied keys.
 fn deny(tx: &mut Tx<'_>, mut record: KeyRecord) -> Result<Option<KeyRecord>, Stop> {
-    let held = key::denied_of(&tx.over, &record.minion)?;
-    if held.iter().any(|denied| denied.public_key == record.public_key) {
+    let existing = key::denied_of(&tx.over, &record.minion)?;
+    if existing.iter().any(|denied| denied.public_key == record.public_key) {
         return Ok(None);
     }
 
-    if held.len() >= DENIED_KEYS_PER_ID_MAX {
+    if existing.len() >= DENIED_KEYS_PER_ID_MAX {
         return Err(CommandError::Limit(format!(
             "{} keys are denied for {} already; delete some of them",
-            held.len(),
+            existing.len(),
             record.minion
         ))
         .into());
@@ -135,27 +152,42 @@ fn deny(tx: &mut Tx<'_>, mut record: KeyRecord) -> Result<Option<KeyRecord>, Sto
     Ok(Some(record))
 }
 
-/// The key stays accepted, so that jobs still target its minion and wait for it.
+/// Flags an accepted key as being used by more than one machine. The key stays accepted, so that
+/// jobs still target its minion and wait for it.
+///
+/// Returns the updated record, or `None` if the key is not accepted or is already flagged.
 fn mark_cloned(tx: &mut Tx<'_>, minion: &MinionId, public_key: &PublicKey) -> Option<KeyRecord> {
-    let held = tx.index.keys.get(minion)?;
-    if held.public_key != *public_key || held.state != KeyState::Accepted || held.cloned.is_some() {
+    let existing = tx.index.keys.get(minion)?;
+    if existing.public_key != *public_key
+        || existing.state != KeyState::Accepted
+        || existing.cloned.is_some()
+    {
         return None;
     }
 
-    let record = KeyRecord { cloned: Some(tx.time), ..held.clone() };
+    let record = KeyRecord { cloned: Some(tx.time), ..existing.clone() };
     put(tx, &record);
     tx.effects.push(Effect::Key { record: Box::new(record.clone()), deleted: false });
     Some(record)
 }
 
+/// Accepts the key of `minion` that has this `fingerprint`, on behalf of `by`. Accepting an
+/// accepted key again clears its cloned flag.
+///
+/// If the key was denied, it takes over the minion id, and the id's previous key becomes denied.
+/// Returns the accepted key, or `None` if there is no such key or nothing changed.
+///
+/// Fails on a storage error or if no ordinal is left.
 pub(super) fn accept(
     tx: &mut Tx<'_>,
     minion: &MinionId,
     fingerprint: &Fingerprint,
     by: &str,
 ) -> Result<Option<KeyRecord>, StoreError> {
-    let held = tx.index.keys.get(minion).cloned();
-    if let Some(mut record) = held.clone().filter(|held| held.fingerprint() == *fingerprint) {
+    let existing = tx.index.keys.get(minion).cloned();
+    if let Some(mut record) =
+        existing.clone().filter(|existing| existing.fingerprint() == *fingerprint)
+    {
         if record.state == KeyState::Accepted && record.cloned.is_none() {
             return Ok(None);
         }
@@ -163,14 +195,18 @@ pub(super) fn accept(
         return Ok(Some(record));
     }
 
+    // The key is not the id's current key, so it can only be a denied one. The current key is then
+    // denied in its place, and its minion's data is deleted.
     let Some(mut record) = take_denied(tx, minion, fingerprint)? else { return Ok(None) };
-    if let Some(mut other) = held {
-        remove(tx, &other);
-        let ordinal = other.ordinal.take();
-        (other.state, other.cloned) = (KeyState::Denied, None);
-        (other.decided, other.decided_by) = (Some(tx.time), Some(by.into()));
-        put_denied(tx, &other);
-        tx.effects.push(Effect::Key { record: Box::new(other.clone()), deleted: false });
+    if let Some(mut displaced) = existing {
+        remove(tx, &displaced);
+        let ordinal = displaced.ordinal.take();
+        displaced.state = KeyState::Denied;
+        displaced.cloned = None;
+        displaced.decided = Some(tx.time);
+        displaced.decided_by = Some(by.into());
+        put_denied(tx, &displaced);
+        tx.effects.push(Effect::Key { record: Box::new(displaced.clone()), deleted: false });
         forget_minion(tx, ordinal)?;
     }
 
@@ -178,14 +214,19 @@ pub(super) fn accept(
     Ok(Some(record))
 }
 
+/// Rejects the pending or accepted key of `minion` that has this `fingerprint`. Open jobs stop
+/// waiting for the minion. Returns the rejected key, or `None` if nothing changed.
 fn reject(
     tx: &mut Tx<'_>,
     minion: &MinionId,
     fingerprint: &Fingerprint,
     by: &str,
 ) -> Result<Option<KeyRecord>, StoreError> {
-    let held = tx.index.keys.get(minion).filter(|held| held.fingerprint() == *fingerprint);
-    let Some(mut record) = held.filter(|held| held.state != KeyState::Rejected).cloned() else {
+    let existing =
+        tx.index.keys.get(minion).filter(|existing| existing.fingerprint() == *fingerprint);
+    let Some(mut record) =
+        existing.filter(|existing| existing.state != KeyState::Rejected).cloned()
+    else {
         return Ok(None);
     };
 
@@ -196,13 +237,20 @@ fn reject(
     Ok(Some(record))
 }
 
+/// Deletes the key of `minion` that has this `fingerprint`, in any state, along with the minion's
+/// data. Returns the deleted key, or `None` if there is no such key.
 fn delete(
     tx: &mut Tx<'_>,
     minion: &MinionId,
     fingerprint: &Fingerprint,
 ) -> Result<Option<KeyRecord>, StoreError> {
-    let held = tx.index.keys.get(minion).filter(|held| held.fingerprint() == *fingerprint).cloned();
-    let record = match held {
+    let existing = tx
+        .index
+        .keys
+        .get(minion)
+        .filter(|existing| existing.fingerprint() == *fingerprint)
+        .cloned();
+    let record = match existing {
         Some(record) => {
             remove(tx, &record);
             record
@@ -218,16 +266,21 @@ fn delete(
     Ok(Some(record))
 }
 
-/// Removes a pending key whose time has passed. Used by ticks.
+/// Deletes a pending key that has expired. `subject` is the minion id, as stored in the timeline.
 pub(super) fn expire_pending(tx: &mut Tx<'_>, subject: &[u8]) {
     let minion = String::from_utf8_lossy(subject).parse::<MinionId>().ok();
-    let held = minion.and_then(|minion| tx.index.keys.get(&minion).cloned());
-    let Some(record) = held.filter(|held| held.state == KeyState::Pending) else { return };
+    let existing = minion.and_then(|minion| tx.index.keys.get(&minion).cloned());
+    let Some(record) = existing.filter(|existing| existing.state == KeyState::Pending) else {
+        return;
+    };
     remove(tx, &record);
     tx.effects.push(Effect::Key { record: Box::new(record), deleted: true });
 }
 
-/// Removes a denied key whose time has passed. Used by ticks.
+/// Deletes a denied key that has expired. `subject` is the minion id and fingerprint, as stored in
+/// the timeline.
+///
+/// Fails if the key's row cannot be read.
 pub(super) fn expire_denied(tx: &mut Tx<'_>, subject: &[u8]) -> Result<(), StoreError> {
     let Some(record) = key::denied_at(&tx.over, subject)? else { return Ok(()) };
     take_denied(tx, &record.minion, &record.fingerprint())?;
@@ -235,7 +288,8 @@ pub(super) fn expire_denied(tx: &mut Tx<'_>, subject: &[u8]) -> Result<(), Store
     Ok(())
 }
 
-/// Puts a decision on a key, giving it an ordinal if it is accepted for the first time.
+/// Changes a key to `state` on behalf of `by`, stores it and emits an effect. A key that is
+/// accepted for the first time gets an ordinal.
 fn decide(
     tx: &mut Tx<'_>,
     record: &mut KeyRecord,
@@ -246,6 +300,7 @@ fn decide(
         record.ordinal = Some(number(tx, &record.minion)?);
     }
 
+    // A key that is no longer pending does not expire.
     if record.state == KeyState::Pending {
         timeline::delete(
             &mut tx.over,
@@ -264,11 +319,12 @@ fn decide(
     Ok(())
 }
 
-/// The next ordinal, for ever `minion`'s.
+/// Assigns the next unused ordinal to `minion`, permanently.
 fn number(tx: &mut Tx<'_>, minion: &MinionId) -> Result<Ordinal, StoreError> {
     let ordinal = Ordinal(tx.index.next_ordinal);
 
-    // Four thousand million acceptances: not reached, but never wrapped around either.
+    // Four billion accepted keys will never be reached, but the counter must not wrap around
+    // either.
     let next = tx.index.next_ordinal.checked_add(1);
     tx.index.next_ordinal =
         next.ok_or_else(|| StoreError::corrupt("the counter next_ordinal", "it is used up"))?;
@@ -278,6 +334,8 @@ fn number(tx: &mut Tx<'_>, minion: &MinionId) -> Result<Ordinal, StoreError> {
     Ok(ordinal)
 }
 
+/// Stores a key that is not denied, in the table and in the index. Schedules its expiry if it is
+/// pending.
 fn put(tx: &mut Tx<'_>, record: &KeyRecord) {
     key::put(&mut tx.over, record);
     if record.state == KeyState::Pending {
@@ -291,6 +349,7 @@ fn put(tx: &mut Tx<'_>, record: &KeyRecord) {
     tx.index.put_key(record.clone());
 }
 
+/// Removes a key that is not denied from the table and the index, along with its expiry timer.
 fn remove(tx: &mut Tx<'_>, record: &KeyRecord) {
     key::delete(&mut tx.over, &record.minion);
     if record.state == KeyState::Pending {
@@ -304,12 +363,14 @@ fn remove(tx: &mut Tx<'_>, record: &KeyRecord) {
     tx.index.remove_key(&record.minion);
 }
 
+/// Stores a denied key and schedules its expiry.
 fn put_denied(tx: &mut Tx<'_>, record: &KeyRecord) {
     key::put_denied(&mut tx.over, record);
     let subject = key::denied_subject(&record.minion, &record.fingerprint());
     timeline::put(&mut tx.over, Due::DeniedKey, record.submitted, &subject);
 }
 
+/// Removes a denied key and its expiry timer. Returns the key, or `None` if there is no such key.
 fn take_denied(
     tx: &mut Tx<'_>,
     minion: &MinionId,
@@ -322,8 +383,8 @@ fn take_denied(
     Ok(Some(record))
 }
 
-/// Cleans up after a minion that lost its ordinal: drops its grains, labels and mine, and no job
-/// waits for it.
+/// Deletes the grains, labels and mine data of a minion whose key was deleted or replaced. Open
+/// jobs stop waiting for the minion. Does nothing if the key never had an ordinal.
 fn forget_minion(tx: &mut Tx<'_>, ordinal: Option<Ordinal>) -> Result<(), StoreError> {
     let Some(ordinal) = ordinal else { return Ok(()) };
     facts::delete(&mut tx.over, ordinal);

@@ -1,5 +1,7 @@
-//! The feature level rises. It never falls, and a replica that does not know the new one stops
-//! before it applies anything else.
+//! Raises the cluster's feature level, which determines the features that all masters must support.
+//!
+//! The level never decreases. A replica whose build does not support the new level stops before it
+//! applies any later entry.
 
 use super::{Stop, Tx};
 use crate::command::Reply;
@@ -7,12 +9,18 @@ use crate::error::StoreError;
 use crate::level::require_known;
 use crate::table::meta;
 
+/// Applies a command that raises the cluster's feature level to `level`.
+///
+/// Fails, and so stops this replica, if this build does not support `level`.
 pub(super) fn apply(tx: &mut Tx<'_>, level: u32) -> Result<Reply, Stop> {
     raise(tx, level)?;
     Ok(Reply::Done)
 }
 
-/// Raises the level to `level`, if it is not there yet. Used by the bootstrap command, too.
+/// Raises the cluster's feature level to `level`, unless it is already that high. Bootstrapping a
+/// cluster calls this too.
+///
+/// Fails if this build does not support `level`.
 pub(super) fn raise(tx: &mut Tx<'_>, level: u32) -> Result<(), StoreError> {
     require_known(&format!("log entry {}", tx.entry), level)?;
     if level > tx.index.level {

@@ -1,10 +1,11 @@
-//! The cluster's beginning, join tokens, joining masters, the master list.
+//! Cluster membership: bootstrapping, join tokens, joining masters and the signed master list.
 //!
-//! A name belongs to the key that holds it: as long as its master is in the master list, and for
-//! [`NAME_HELD`] after a join that has not got there yet, so that a joiner that died on the way
-//! does not block its name for ever. Master ids are never given twice. A joiner that asks again
-//! gets the same id until it serves; from then on, nothing that a join says changes anything about
-//! it.
+//! A master's name is reserved for its key while the master is in the master list. A joining master
+//! that has not reached the list reserves its name only for [`NAME_RESERVATION`], so that a master
+//! that dies while joining does not block the name forever.
+//!
+//! Master ids are never reused. A joining master that repeats its request gets the same id, until
+//! it has caught up and is serving. After that, no join request can change anything about it.
 
 use super::{Stop, Tx};
 use crate::command::{CommandError, Effect, MasterCommand, Reply};
@@ -19,15 +20,20 @@ use saltern_wire::{ClusterId, MasterId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a join that has not reached the master list keeps its name.
+/// The time for which a joining master's name stays reserved before it is in the master list.
 const NAME_HELD: Duration = Duration::from_secs(600);
-/// Most tokens at a time: each may be good for several masters.
+/// The maximum number of join tokens. Each token may admit several masters.
 const TOKENS_MAX: usize = 256;
-/// Longest life of a token: it is a secret that lies around.
+/// The maximum lifetime of a join token, in milliseconds (30 days). The limit exists because an
+/// unused token is a secret that could leak.
 const TOKEN_TTL_MS_MAX: u64 = 30 * 24 * 3600 * 1000;
-/// The first master.
+/// The id of the master that bootstraps the cluster.
 const FIRST_MASTER: MasterId = MasterId(1);
 
+/// Applies a command that changes the cluster's membership or creates a join token.
+///
+/// Fails if the command is invalid, exceeds a limit or conflicts with the current membership, or if
+/// a join token is not valid.
 pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, Stop> {
     match command {
         MasterCommand::Bootstrap {
@@ -76,6 +82,8 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
             let Some(mut row) = tx.index.ca.clone() else { return Err(not_bootstrapped().into()) };
             row.certificate_pem.clone_from(ca_certificate_pem);
             row.secret_check.clone_from(secret_check);
+
+            // The CA keeps its key unless the command brings a new one.
             row.public_key = ca.unwrap_or(row.public_key);
             super::force_new_cluster::apply(tx, *cluster, row, master_list)?;
             super::level::raise(tx, *level)?;
@@ -84,11 +92,15 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MasterCommand) -> Result<Reply, S
     }
 }
 
+/// Creates the cluster with the CA in `row` and the first `master_list`.
+///
+/// Fails if the cluster already exists, or unless the list is signed by that CA and contains only
+/// the master with id 1.
 fn bootstrap(tx: &mut Tx<'_>, row: CaRow, master_list: &Signed<MasterList>) -> Result<(), Stop> {
-    if let Some(held) = &tx.index.ca {
+    if let Some(existing) = &tx.index.ca {
         return Err(CommandError::Conflict(format!(
             "this cluster was bootstrapped already, its id is {}",
-            held.cluster
+            existing.cluster
         ))
         .into());
     }
@@ -127,7 +139,10 @@ fn bootstrap(tx: &mut Tx<'_>, row: CaRow, master_list: &Signed<MasterList>) -> R
     Ok(())
 }
 
-/// The master list, if `ca` signed it for `cluster` and it makes sense.
+/// Verifies that `ca` signed `master_list`, and returns the decoded list.
+///
+/// Fails if the signature is wrong, the list belongs to a cluster other than `cluster`, or the list
+/// has duplicates or an invalid number of masters.
 pub(super) fn read(
     master_list: &Signed<MasterList>,
     ca: &PublicKey,
@@ -141,7 +156,8 @@ pub(super) fn read(
     Ok(listed)
 }
 
-/// Whether a master list of `cluster` makes sense by itself.
+/// Checks that a master list belongs to `cluster`, has 1 to [`MASTERS_MAX`] masters, and has no
+/// duplicate ids or names.
 fn check(listed: &MasterList, cluster: ClusterId) -> Result<(), CommandError> {
     if listed.cluster != cluster {
         return Err(CommandError::Invalid(format!(
@@ -173,6 +189,10 @@ pub(super) fn not_bootstrapped() -> CommandError {
     CommandError::NotFound("there is no cluster yet; run `saltern-master init`".into())
 }
 
+/// Stores a new join token by the hash of its secret, and schedules its expiry.
+///
+/// Fails if `ttl_ms` or `uses` is out of range, if the token already exists, or if there are too
+/// many tokens.
 fn token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], ttl_ms: u64, uses: u32) -> Result<Reply, Stop> {
     if ttl_ms == 0 || ttl_ms > TOKEN_TTL_MS_MAX || uses == 0 {
         return Err(CommandError::Invalid(format!(
@@ -201,6 +221,10 @@ fn token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], ttl_ms: u64, uses: u32) -> Res
     Ok(Reply::Token { expires })
 }
 
+/// Assigns an id to a new master that presents a join token, and counts one use of the token.
+///
+/// Fails if the token is not valid, or if the name is invalid, or if the name or key belongs to
+/// another master.
 fn join(
     tx: &mut Tx<'_>,
     secret_hash: &[u8; 32],
@@ -208,10 +232,13 @@ fn join(
     public_key: PublicKey,
 ) -> Result<Reply, Stop> {
     check_name(name)?;
+
+    // A retry of an earlier join gets the same id and does not use the token again.
     let masters = master::all(&tx.over)?;
-    let same = |row: &MasterRow| row.public_key == public_key && row.name == name;
-    if let Some((id, _)) =
-        masters.iter().find(|(_, row)| same(row) && row.token.as_ref() == Some(secret_hash))
+    let is_same_master = |row: &MasterRow| row.public_key == public_key && row.name == name;
+    if let Some((id, _)) = masters
+        .iter()
+        .find(|(_, row)| is_same_master(row) && row.token.as_ref() == Some(secret_hash))
     {
         return given_before(tx, *id);
     }
@@ -225,21 +252,24 @@ fn join(
         return Err(refuse(&format!("the join token ended at {}", token.expires)).into());
     }
 
-    // A master that was just removed can still derive every join token. All of them end with the
-    // rotation.
+    // A master that was just removed can still derive every join token. The pending rotation of the
+    // state secret invalidates all of them, so none is accepted in the meantime.
     let secrets = meta::secrets(&tx.over)?;
     if secrets.wanted > secrets.epoch {
         return Err(refuse("the state secret is being changed, which ends every join token").into());
     }
 
-    let listed = listed(tx)?;
+    // Abandoned joins with the same name or key are deleted. Any other clash is a conflict.
+    let listed_ids = listed(tx)?;
     let mut stale = Vec::new();
     for (id, row) in
         masters.iter().filter(|(_, row)| row.name == name || row.public_key == public_key)
     {
-        // An attempt of its own under another token is given up, as long as it has not reached the
-        // master list.
-        if listed.contains(id) || (!same(row) && tx.time.since(row.joined) < NAME_HELD) {
+        // A join that is not in the master list counts as abandoned if its name reservation has
+        // expired, or if this same master made it with another token.
+        if listed_ids.contains(id)
+            || (!is_same_master(row) && tx.time.since(row.joined) < NAME_HELD)
+        {
             return Err(CommandError::Conflict(format!(
                 "the name {name:?} or the key belongs to the master {id}; \
                  if that one never came, remove it"
@@ -265,7 +295,10 @@ fn join(
     Ok(Reply::Joined { master: give_id(tx, &row) })
 }
 
-/// Answers a joiner that was given the id `master` and asks again, because the answer was lost.
+/// Replies to a repeated join request with the id `master` that was assigned the first time. A
+/// master repeats its request if the response was lost.
+///
+/// Fails with `Conflict` if that master is already serving.
 fn given_before(tx: &Tx<'_>, master: MasterId) -> Result<Reply, Stop> {
     if is_serving(tx.index.master_list.as_ref(), master) {
         return Err(CommandError::Conflict(format!(
@@ -278,46 +311,55 @@ fn given_before(tx: &Tx<'_>, master: MasterId) -> Result<Reply, Stop> {
     Ok(Reply::Joined { master })
 }
 
-/// Whether `master_list` lists `master` as one that has caught up.
+/// Returns whether `master_list` contains `master` and shows that it has finished joining.
 fn is_serving(master_list: Option<&Signed<MasterList>>, master: MasterId) -> bool {
     let master_list = master_list.and_then(|signed| signed.peek().ok());
-    master_list.is_some_and(|held| {
-        held.master(master).is_some_and(|record| record.state != MasterState::Joining)
+    master_list.is_some_and(|list| {
+        list.master(master).is_some_and(|record| record.state != MasterState::Joining)
     })
 }
 
-/// A master that lost its data asks under its old id, which it proved. It keeps its name, gets a
-/// fresh id, and takes the old one's place by the next master list. An earlier attempt that has not
-/// got there yet (its key was lost) is forgotten.
+/// Assigns a new id to a master that has lost its data. The master has already proved that it had
+/// the id `old_id`.
+///
+/// The master keeps its name, and replaces its old id in the next master list. An earlier attempt
+/// to rejoin that never reached the list, because its key was lost, is deleted.
+///
+/// Fails if `old_id` is not in the master list, if the name is invalid, or if the name or key
+/// belongs to another master.
 fn rejoin(
     tx: &mut Tx<'_>,
-    gone: MasterId,
+    old_id: MasterId,
     name: &str,
     public_key: PublicKey,
 ) -> Result<Reply, Stop> {
     check_name(name)?;
+
+    // A retry of the same request gets the same id.
     let masters = master::all(&tx.over)?;
-    let same = |row: &MasterRow| {
-        row.public_key == public_key && row.name == name && row.replaces == Some(gone)
+    let is_same_attempt = |row: &MasterRow| {
+        row.public_key == public_key && row.name == name && row.replaces == Some(old_id)
     };
-    if let Some((id, _)) = masters.iter().find(|(_, row)| same(row)) {
+    if let Some((id, _)) = masters.iter().find(|(_, row)| is_same_attempt(row)) {
         return given_before(tx, *id);
     }
 
-    let listed = listed(tx)?;
-    if !listed.contains(&gone) {
+    let listed_ids = listed(tx)?;
+    if !listed_ids.contains(&old_id) {
         let cause = format!(
-            "the master {gone} is not in the master list (any more): join again with a token"
+            "the master {old_id} is not in the master list (any more): join again with a token"
         );
         return Err(CommandError::NotFound(cause).into());
     }
 
+    // Delete earlier attempts and abandoned joins with the same name or key. Any other clash is a
+    // conflict.
     let mut stale = Vec::new();
     for (id, row) in &masters {
-        let earlier = row.replaces == Some(gone) && !listed.contains(id);
-        let clashes = row.public_key == public_key || (row.name == name && *id != gone);
-        let held = listed.contains(id) || tx.time.since(row.joined) < NAME_HELD;
-        if clashes && held && !earlier {
+        let is_earlier_attempt = row.replaces == Some(old_id) && !listed_ids.contains(id);
+        let clashes = row.public_key == public_key || (row.name == name && *id != old_id);
+        let is_reserved = listed_ids.contains(id) || tx.time.since(row.joined) < NAME_HELD;
+        if clashes && is_reserved && !is_earlier_attempt {
             return Err(CommandError::Conflict(format!(
                 "the name {name:?} or the key belongs to the master {id}; \
                  if that one never came, remove it"
@@ -325,7 +367,7 @@ fn rejoin(
             .into());
         }
 
-        if clashes || earlier {
+        if clashes || is_earlier_attempt {
             stale.push(*id);
         }
     }
@@ -338,7 +380,7 @@ fn rejoin(
         name: name.into(),
         public_key,
         joined: tx.time,
-        replaces: Some(gone),
+        replaces: Some(old_id),
         token: None,
     };
 
@@ -354,7 +396,7 @@ fn check_name(name: &str) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The next id; ids are never reused.
+/// Stores `row` under the next unused master id and returns that id. Ids are never reused.
 fn give_id(tx: &mut Tx<'_>, row: &MasterRow) -> MasterId {
     let id = MasterId(tx.index.next_master.max(FIRST_MASTER.0));
     put_next_master(tx, id.0 + 1);
@@ -362,6 +404,7 @@ fn give_id(tx: &mut Tx<'_>, row: &MasterRow) -> MasterId {
     id
 }
 
+/// Counts one use of a join token, and deletes the token after its last use.
 fn use_token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], token: TokenRow) {
     if token.uses > 1 {
         master::put_token(&mut tx.over, secret_hash, TokenRow { uses: token.uses - 1, ..token });
@@ -370,7 +413,7 @@ fn use_token(tx: &mut Tx<'_>, secret_hash: &[u8; 32], token: TokenRow) {
     forget_token(tx, token.expires, secret_hash);
 }
 
-/// Removes a token. Used by ticks, too.
+/// Deletes a join token and its expiry timer. Ticks also call this for expired tokens.
 pub(super) fn forget_token(
     tx: &mut Tx<'_>,
     expires: saltern_wire::LogicalTime,
@@ -380,16 +423,20 @@ pub(super) fn forget_token(
     timeline::delete(&mut tx.over, Due::Token, expires, secret_hash);
 }
 
+/// Stores `next` as the planned master list, which then waits to be signed by the cluster's CA.
+///
+/// Fails if `next` is not a valid successor of the current list, or if a different list is already
+/// planned.
 fn plan(tx: &mut Tx<'_>, next: &MasterList) -> Result<Reply, Stop> {
     let cluster = tx.index.ca.as_ref().ok_or_else(not_bootstrapped)?.cluster;
     check(next, cluster)?;
-    let held = held(tx)?;
+    let current = held(tx)?;
     let rows = master::all(&tx.over)?;
-    require_follows(next, &held, &rows)?;
-    require_same_identities(next, &held, &rows)?;
+    require_follows(next, &current, &rows)?;
+    require_same_identities(next, &current, &rows)?;
 
     match meta::plan(&tx.over)? {
-        Some(planned) if planned.version > held.version && planned != *next => {
+        Some(planned) if planned.version > current.version && planned != *next => {
             let cause = format!(
                 "another master list of version {} waits to be signed; build it anew",
                 planned.version
@@ -403,46 +450,50 @@ fn plan(tx: &mut Tx<'_>, next: &MasterList) -> Result<Reply, Stop> {
     }
 }
 
-/// Whether `next` may take the place of `held`, given the masters that have an id.
+/// Checks that `next` is the direct successor of the master list `current`, and that every master
+/// in it has an assigned id. `rows` holds all masters that have an id.
 fn require_follows(
     next: &MasterList,
-    held: &MasterList,
+    current: &MasterList,
     rows: &[(MasterId, MasterRow)],
 ) -> Result<(), CommandError> {
-    if (next.generation, next.version) != (held.generation, held.version + 1) {
+    if (next.generation, next.version) != (current.generation, current.version + 1) {
         return Err(CommandError::Conflict(format!(
             "the master list has generation {} and version {}, expected {} and {}; build it anew",
             next.generation,
             next.version,
-            held.generation,
-            held.version + 1
+            current.generation,
+            current.version + 1
         )));
     }
 
-    // An id that was given and taken back comes from a join that was answered before its master was
-    // removed.
+    // An id can be assigned and then withdrawn, if its master was removed after its join was
+    // answered.
     let is_known = |id: MasterId| rows.iter().any(|(known, _)| *known == id);
-    if let Some(strange) = next.masters.iter().find(|master| !is_known(master.id)) {
+    if let Some(unknown) = next.masters.iter().find(|master| !is_known(master.id)) {
         return Err(CommandError::Invalid(format!(
             "the id {} of the master {:?} was never given, or taken back",
-            strange.id, strange.name
+            unknown.id, unknown.name
         )));
     }
 
     Ok(())
 }
 
-/// Refuses a master list by which one master would pass for another: the majority certifies the
-/// keys and hosts that stand in it.
+/// Checks that the master list `next` does not let one master impersonate another. This matters
+/// because a majority of the masters will certify the keys and hosts in the list.
+///
+/// `current` is the current list, and `rows` holds all masters that have an id.
 fn require_same_identities(
     next: &MasterList,
-    held: &MasterList,
+    current: &MasterList,
     rows: &[(MasterId, MasterRow)],
 ) -> Result<(), CommandError> {
     for record in &next.masters {
         let id = record.id;
-        let before = held.master(record.id);
+        let before = current.master(record.id);
 
+        // Each master must have the key and name with which it joined.
         if !rows.iter().any(|(known, row)| {
             *known == id && row.public_key == record.public_key && row.name == record.name
         }) {
@@ -452,8 +503,9 @@ fn require_same_identities(
             return Err(CommandError::Invalid(cause));
         }
 
-        let moves = before.is_none_or(|before| before.endpoints != record.endpoints);
-        if moves && let Some(host) = record.endpoints.reserved_host() {
+        // A new address must not use the host names that masters reserve for each other.
+        let endpoints_changed = before.is_none_or(|before| before.endpoints != record.endpoints);
+        if endpoints_changed && let Some(host) = record.endpoints.reserved_host() {
             let cause = format!(
                 "{host} ends in .saltern, which masters call each other by: \
                  `advertise` another name"
@@ -461,8 +513,9 @@ fn require_same_identities(
             return Err(CommandError::Invalid(cause));
         }
 
-        let serves = before.is_some_and(|before| before.state != MasterState::Joining);
-        if serves && (moves || record.state == MasterState::Joining) {
+        // A serving master may neither change its address nor go back to joining.
+        let is_serving_now = before.is_some_and(|before| before.state != MasterState::Joining);
+        if is_serving_now && (endpoints_changed || record.state == MasterState::Joining) {
             let cause = format!(
                 "the master {id} serves, and neither moves nor joins anew: remove it first"
             );
@@ -470,9 +523,10 @@ fn require_same_identities(
         }
     }
 
-    let made_up =
-        next.retired.iter().any(|retired| held.signer(retired.id) != Some(&retired.public_key));
-    if made_up || next.succeeds != held.succeeds {
+    // The list must not invent retired masters or change the cluster's predecessors.
+    let invents_retired_master =
+        next.retired.iter().any(|retired| current.signer(retired.id) != Some(&retired.public_key));
+    if invents_retired_master || next.succeeds != current.succeeds {
         let cause = format!(
             "the master list {} names former masters or clusters that were none; build it anew",
             next.version
@@ -483,29 +537,35 @@ fn require_same_identities(
     Ok(())
 }
 
+/// Installs a signed master list as the current one, and deletes the masters that it omits.
+///
+/// Fails if the signature is wrong or the list is not a valid successor of the current list.
 fn replace_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) -> Result<Reply, Stop> {
     let ca = tx.index.ca.clone().ok_or_else(not_bootstrapped)?;
     let next = read(master_list, &ca.public_key, ca.cluster)?;
-    let held = held(tx)?;
+    let current = held(tx)?;
     let rows = master::all(&tx.over)?;
-    require_follows(&next, &held, &rows)?;
-    let follows = |gone: MasterId| {
+    require_follows(&next, &current, &rows)?;
+
+    // Delete the masters that the new list omits.
+    let has_replacement = |gone: MasterId| {
         rows.iter().any(|(id, row)| row.replaces == Some(gone) && next.master(*id).is_some())
     };
-    let mut removed = false;
-    for gone in held.masters.iter().filter(|master| next.master(master.id).is_none()) {
-        // One that comes back under a fresh id takes its secrets along.
-        removed |= !follows(gone.id);
+    let mut any_removed = false;
+    for gone in current.masters.iter().filter(|master| next.master(master.id).is_none()) {
+        // A master that rejoins under a new id does not count as removed, and may keep its secrets.
+        any_removed |= !has_replacement(gone.id);
         master::delete(&mut tx.over, gone.id);
     }
 
-    if removed {
+    // A removed master knows the state secret, so that secret must be rotated.
+    if any_removed {
         super::secret::want_anew(tx)?;
-        // The removed master may have begun a join of its own, to complete it later and be given
-        // the new secret.
+        // Also delete unfinished joins. The removed master may have started one, in order to
+        // complete it later and receive the new secret.
         for (id, row) in &rows {
             let replaces_listed = row.replaces.is_some_and(|gone| next.master(gone).is_some());
-            if held.master(*id).is_none() && next.master(*id).is_none() && !replaces_listed {
+            if current.master(*id).is_none() && next.master(*id).is_none() && !replaces_listed {
                 master::delete(&mut tx.over, *id);
             }
         }
@@ -515,7 +575,9 @@ fn replace_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) -> Res
     Ok(Reply::Done)
 }
 
-/// The master list that is in place.
+/// Returns the current master list.
+///
+/// Fails with [`StoreError::Corrupt`] if there is none or it cannot be decoded.
 pub(super) fn held(tx: &Tx<'_>) -> Result<MasterList, StoreError> {
     let corrupt = |cause: String| StoreError::corrupt("the master list", cause);
     let signed = tx
@@ -526,6 +588,7 @@ pub(super) fn held(tx: &Tx<'_>) -> Result<MasterList, StoreError> {
     signed.peek().map_err(|error| corrupt(error.to_string()))
 }
 
+/// Returns the ids in the current master list, which are none before the cluster is bootstrapped.
 fn listed(tx: &Tx<'_>) -> Result<BTreeSet<MasterId>, StoreError> {
     if tx.index.master_list.is_none() {
         return Ok(BTreeSet::new());
@@ -533,11 +596,13 @@ fn listed(tx: &Tx<'_>) -> Result<BTreeSet<MasterId>, StoreError> {
     Ok(held(tx)?.masters.iter().map(|master| master.id).collect())
 }
 
+/// Stores the id that the next joining master will get.
 pub(super) fn put_next_master(tx: &mut Tx<'_>, next: u64) {
     tx.index.next_master = next;
     meta::put_number(&mut tx.over, meta::NEXT_MASTER, next);
 }
 
+/// Stores `master_list` as the current list, clears any planned list, and emits an effect.
 pub(super) fn put_master_list(tx: &mut Tx<'_>, master_list: &Signed<MasterList>) {
     meta::put_master_list(&mut tx.over, master_list);
     meta::put_plan(&mut tx.over, None);

@@ -1,6 +1,8 @@
-//! Mine data: last writer wins per minion and function, by the minion's own stamp. A lower stamp
-//! never replaces a higher one, whichever master carries it, and a tombstone keeps its stamp. A
-//! value that has not changed only raises its stamp.
+//! Salt's mine data. For each minion and function, the value with the highest stamp wins.
+//!
+//! The minion assigns the stamps, so an older value never replaces a newer one, whichever master
+//! forwards it. A deleted value leaves a tombstone that keeps its stamp. If a value is unchanged,
+//! only its stamp is raised.
 
 use super::{Stop, Tx};
 use crate::command::{CommandError, Effect, MineAffirmation, MineCommand, Reply};
@@ -10,9 +12,14 @@ use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::{MinionId, Ordinal};
 use std::collections::BTreeSet;
 
-/// Most functions of one minion, tombstones included: real mines have a handful.
+/// The maximum number of mine functions per minion, including tombstones. Real mines have only a
+/// handful.
 const FUNCTIONS_MAX: usize = 256;
 
+/// Applies a command that stores mine values or raises the stamps of unchanged values.
+///
+/// Fails if a report comes from a minion that is not accepted, has an invalid function name, or
+/// exceeds a limit.
 pub(super) fn apply(tx: &mut Tx<'_>, command: &MineCommand) -> Result<Reply, Stop> {
     match command {
         MineCommand::Report { minion, reports } => report(tx, minion, reports),
@@ -20,8 +27,10 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MineCommand) -> Result<Reply, Sto
     }
 }
 
-/// Raises the stamps of values that have not changed. One that was written meanwhile is left alone:
-/// the master that proposed this sees it and reports the value.
+/// Raises the stamps of mine values that minions have reported again unchanged.
+///
+/// A value that was overwritten in the meantime is left alone. The proposing master notices that
+/// and reports the complete value instead.
 fn affirm(tx: &mut Tx<'_>, affirmed: &[MineAffirmation]) -> Result<Reply, Stop> {
     for MineAffirmation { minion, function, held, stamp } in affirmed {
         if !tx.index.accepted.contains(minion.0) {
@@ -35,10 +44,16 @@ fn affirm(tx: &mut Tx<'_>, affirmed: &[MineAffirmation]) -> Result<Reply, Stop> 
     Ok(Reply::Done)
 }
 
+/// Stores a minion's mine values, skipping each one that is not newer than the stored value.
+///
+/// Fails without storing anything if the minion is not accepted, a function name is invalid, a
+/// value is too large, or the minion would have too many functions.
 fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<Reply, Stop> {
     let minion = accepted(tx, *ordinal)?;
-    let mut taken: Vec<(&str, MineStamp, Vec<u8>)> = Vec::new();
-    let mut new = BTreeSet::new();
+
+    // Validate all reports before writing any, so that a rejection changes nothing.
+    let mut updates: Vec<(&str, MineStamp, Vec<u8>)> = Vec::new();
+    let mut new_functions = BTreeSet::new();
     for report in reports {
         let name = report.function.as_str();
         if name.is_empty() || name.len() > FUNCTION_NAME_BYTES_MAX || name.contains('\0') {
@@ -47,14 +62,19 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
             );
         }
 
-        let held = mine::stamp(&tx.over, *ordinal, name)?;
-        if held.is_none() {
-            new.insert(name);
+        let stored_stamp = mine::stamp(&tx.over, *ordinal, name)?;
+        if stored_stamp.is_none() {
+            new_functions.insert(name);
         }
 
-        let before =
-            taken.iter().rev().find(|(found, ..)| *found == name).map(|(_, stamp, _)| *stamp);
-        if before.or(held).is_some_and(|stamp| report.stamp <= stamp) {
+        // The same function may occur twice in one command, so compare with the newest stamp so
+        // far.
+        let pending_stamp = updates
+            .iter()
+            .rev()
+            .find(|(function, ..)| *function == name)
+            .map(|(_, stamp, _)| *stamp);
+        if pending_stamp.or(stored_stamp).is_some_and(|stamp| report.stamp <= stamp) {
             continue;
         }
 
@@ -68,11 +88,11 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
             .into());
         }
 
-        taken.push((name, report.stamp, row));
+        updates.push((name, report.stamp, row));
     }
 
-    if !new.is_empty()
-        && mine::count(&tx.over, *ordinal, FUNCTIONS_MAX)? + new.len() > FUNCTIONS_MAX
+    if !new_functions.is_empty()
+        && mine::count(&tx.over, *ordinal, FUNCTIONS_MAX)? + new_functions.len() > FUNCTIONS_MAX
     {
         return Err(CommandError::Limit(format!(
             "{minion} has {FUNCTIONS_MAX} mine functions, which is the limit"
@@ -80,8 +100,8 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
         .into());
     }
 
-    let mut functions = Vec::with_capacity(taken.len());
-    for (name, _, row) in taken {
+    let mut functions = Vec::with_capacity(updates.len());
+    for (name, _, row) in updates {
         mine::put(&mut tx.over, *ordinal, name, row);
         functions.push(name.to_owned());
     }
@@ -95,6 +115,7 @@ fn report(tx: &mut Tx<'_>, ordinal: &Ordinal, reports: &[MineReport]) -> Result<
     Ok(Reply::Done)
 }
 
+/// Returns the id of the minion `ordinal`. Fails with `NotFound` unless its key is accepted.
 fn accepted(tx: &Tx<'_>, ordinal: Ordinal) -> Result<MinionId, CommandError> {
     let name = tx.name(ordinal).filter(|_| tx.index.accepted.contains(ordinal.0));
     name.ok_or_else(|| {

@@ -1,9 +1,12 @@
-//! What minions say about themselves.
+//! Stores the grains, version and incarnation that minions report.
 //!
-//! A report with another incarnation than the held one means that the minion was reinstalled: its
-//! journal is gone, so no master can say whether it ran what it had accepted, and it must not be
-//! offered anything opened before. Whatever the old incarnation owes is therefore settled as
-//! unreachable; should it still return (it was two machines, then), the result counts.
+//! A minion draws a new incarnation number when its data directory is created, so a changed
+//! incarnation means that it was reinstalled. Its journal of jobs is then gone. No master can tell
+//! whether it ran the jobs that it had accepted, and it must not be offered any job that was opened
+//! earlier.
+//!
+//! The minion is therefore marked as unreachable in all jobs that wait for it. If the old
+//! incarnation returns after all, because there were really two machines, its result still counts.
 
 use super::{Stop, Tx, job};
 use crate::command::{CommandError, Effect, MinionCommand, Reply};
@@ -11,10 +14,16 @@ use crate::table::facts::{self, FactsRow};
 use saltern_wire::key::KeyState;
 use saltern_wire::limits::FACTS_BYTES_MAX;
 
+/// Stores a minion's reported grains, version and incarnation. If the incarnation has changed, open
+/// jobs stop waiting for the minion.
+///
+/// Fails if the minion has no accepted key or its grains are too large.
 pub(super) fn apply(tx: &mut Tx<'_>, command: &MinionCommand) -> Result<Reply, Stop> {
     let MinionCommand::Facts { minion, incarnation, version, facts } = command;
-    let held = tx.index.keys.get(minion).filter(|held| held.state == KeyState::Accepted);
-    let Some((ordinal, accepted)) = held.and_then(|held| Some((held.ordinal?, held.decided?)))
+    let key_record =
+        tx.index.keys.get(minion).filter(|key_record| key_record.state == KeyState::Accepted);
+    let Some((ordinal, accepted_at)) =
+        key_record.and_then(|key_record| Some((key_record.ordinal?, key_record.decided?)))
     else {
         return Err(CommandError::NotFound(format!(
             "{minion} has no accepted key; accept it first"
@@ -22,18 +31,21 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MinionCommand) -> Result<Reply, S
         .into());
     };
 
-    let before = facts::get(&tx.over, ordinal)?;
-    let enrolled = match &before {
-        Some(before) if before.incarnation == *incarnation => before.enrolled,
+    // Determine since when this incarnation has been enrolled. The first one counts from the key's
+    // acceptance.
+    let previous = facts::get(&tx.over, ordinal)?;
+    let enrolled = match &previous {
+        Some(previous) if previous.incarnation == *incarnation => previous.enrolled,
         Some(_) => tx.time,
-        None => accepted,
+        None => accepted_at,
     };
 
-    // A master that only announces an incarnation knows no grains. If the minion has told them
-    // meanwhile, through another master, they stay.
-    let told =
-        before.as_ref().filter(|before| before.incarnation == *incarnation && facts.is_empty());
-    let facts = told.map_or_else(|| facts.clone(), |before| before.facts.clone());
+    // A master that only announces an incarnation sends no grains. Keep any grains that the same
+    // incarnation has already reported through another master.
+    let row_to_keep = previous
+        .as_ref()
+        .filter(|previous| previous.incarnation == *incarnation && facts.is_empty());
+    let facts = row_to_keep.map_or_else(|| facts.clone(), |previous| previous.facts.clone());
     let mut row = FactsRow {
         incarnation: *incarnation,
         enrolled,
@@ -45,7 +57,7 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MinionCommand) -> Result<Reply, S
 
     let len = saltern_wire::encode(&row).len();
 
-    // The row is a little larger than the grains alone, hence the room on top of the limit.
+    // The row is a little larger than the grains alone, so allow some bytes above the limit.
     if len > FACTS_BYTES_MAX + 1024 {
         return Err(CommandError::Limit(format!(
             "the grains of {minion} have {len} bytes, the limit is {FACTS_BYTES_MAX}"
@@ -53,16 +65,19 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &MinionCommand) -> Result<Reply, S
         .into());
     }
 
-    if let Some(before) = before
+    // Record how the grains changed, unless they are the first of this incarnation.
+    if let Some(previous) = previous
         .as_ref()
-        .filter(|before| before.incarnation == *incarnation && !before.facts.is_empty())
+        .filter(|previous| previous.incarnation == *incarnation && !previous.facts.is_empty())
     {
-        row.history.insert(before.history()).record(tx.time, &before.facts, &row.facts);
+        row.history.insert(previous.history()).record(tx.time, &previous.facts, &row.facts);
     }
 
     facts::put(&mut tx.over, ordinal, &row);
     tx.effects.push(Effect::Facts { minion: minion.clone() });
-    if before.is_some_and(|before| before.incarnation != *incarnation) {
+
+    // A reinstalled minion has lost its journal and cannot return from earlier jobs.
+    if previous.is_some_and(|previous| previous.incarnation != *incarnation) {
         job::lose(tx, ordinal)?;
     }
 

@@ -1,18 +1,27 @@
-//! The only place where the truth changes.
+//! The Raft state machine. This is the only place where the replicated state changes.
 //!
 //! ```text
-//!   Proposal ─▶ time = max(stamp, last + 1 µs) ─▶ known request id? ─▶ first answer, or a refusal for another request; no effects
-//!                                               └▶ key · minion · job · batch · record · mine · master · settings · secret · access · audit · tick
-//!                                                    └▶ Applied (the answer)  +  Vec<Effect> (hints)  +  rows in the overlay
+//!   Proposal ─▶ time = max(stamp, previous time + 1 µs)
+//!                 ├─▶ request id seen before: the stored response, and no effects
+//!                 └─▶ otherwise the command's module (key, job, mine, master, tick, …)
+//!                       └─▶ Applied (the response) + effects + changed rows in the overlay
 //! ```
 //!
-//! **Invariants.** What comes out depends on the state and the proposal and on nothing else: no
-//! clock, no random source, no order of a hash map, no local configuration. A refusal is a value,
-//! the same on every replica, and leaves no row behind (every command checks before it writes). How
-//! commands are grouped into calls does not show in the result. Work per command is bounded: per
-//! tick by the constants of [`tick`], per command by the size of a log entry.
+//! The *overlay* buffers changed rows until they are written together. *Effects* notify the rest of
+//! the master of what happened, for example that a job was opened.
 //!
-//! **It refuses** to guess: a row that cannot be read is a [`StoreError`] and stops this replica.
+//! # Invariants
+//!
+//! - The result depends only on the replicated state and the proposal. It never depends on a clock,
+//!   a random source, the order of a hash map or local configuration.
+//! - A rejection is an ordinary result and is the same on every replica. A rejected command makes
+//!   none of its changes, because every command checks before it writes.
+//! - The result does not depend on how commands are grouped into apply calls.
+//! - The work per command is bounded: by the constants in [`tick`] for a tick, and by the size of a
+//!   log entry for other commands.
+//!
+//! A row that cannot be read is never skipped. It causes a [`StoreError`], which stops this
+//! replica.
 
 pub(crate) mod access;
 pub(crate) mod audit;
@@ -53,31 +62,37 @@ use std::time::Duration;
 pub(crate) use force_new_cluster::fresh_id;
 pub(crate) use tick::next_due;
 
-/// How long a request id finds its first answer. Longer than any client retries.
+/// The time for which the response to a request id is stored, so that a retry gets the same
+/// response. This is longer than any client retries.
 pub(crate) const REQUEST_KEPT: Duration = Duration::from_secs(24 * 3600);
 
-/// One call of apply: the rows that change, the index that changes with them, and what the current
-/// command did.
+/// The working state for applying a run of log entries: the uncommitted row changes, the in-memory
+/// index, and the context and effects of the current command.
 pub(crate) struct Tx<'a> {
+    /// The buffered row changes, layered over the stored tables.
     pub(crate) over: Overlay,
+    /// The in-memory part of the replicated state, which must be updated along with the rows.
     pub(crate) index: &'a mut Index,
-    /// Log index of the current command.
+    /// The log index of the current command.
     pub(crate) entry: u64,
-    /// The truth's time at the current command.
+    /// The logical time of the current command.
     pub(crate) time: LogicalTime,
     /// The master that proposed the current command.
     pub(crate) by: MasterId,
+    /// The notifications that the current command has produced for the rest of the master.
     pub(crate) effects: Vec<Effect>,
-    /// Jobs that this call has forgotten.
+    /// The range of jids that retention has purged in this transaction, if any.
     pub(crate) freed: Freed,
-    /// Expected minions of jobs that are no longer open, as far as this call has asked; `None` for
-    /// jobs that are not held.
+    /// A cache of the targeted minions of jobs that are no longer open, so that each job's row is
+    /// read only once. `None` marks a job that is not in the tables.
     closed: BTreeMap<JobId, Option<Arc<RoaringBitmap>>>,
 }
 
-/// Why a command ended early.
+/// The reason why a command did not run to completion.
 enum Stop {
+    /// The command was rejected. Every replica rejects it in the same way.
     Refused(CommandError),
+    /// This replica's storage failed, so the replica must stop.
     Store(StoreError),
 }
 
@@ -94,12 +109,12 @@ impl From<StoreError> for Stop {
 }
 
 impl<'a> Tx<'a> {
-    /// Begins a call.
-    pub(crate) fn new(over: Overlay, index: &'a mut Index) -> Self {
+    /// Starts a transaction that buffers its row changes in `overlay` and updates `index` directly.
+    pub(crate) fn new(overlay: Overlay, index: &'a mut Index) -> Self {
         let time = index.time;
         let closed = BTreeMap::new();
         Self {
-            over,
+            over: overlay,
             index,
             entry: 0,
             time,
@@ -110,25 +125,33 @@ impl<'a> Tx<'a> {
         }
     }
 
-    /// The name behind an ordinal, if it was ever given.
+    /// Returns the id of the minion with this ordinal, or `None` if the ordinal was never assigned.
     fn name(&self, ordinal: saltern_wire::Ordinal) -> Option<MinionId> {
         self.index.names.get(&ordinal).cloned()
     }
 }
 
-/// Applies one proposal. The effects are in `tx.effects`.
+/// Applies the proposal at log index `log_index` and returns the response, which may be a
+/// rejection. The command's effects are left in `tx.effects`.
+///
+/// Fails if this replica's tables cannot be read or are corrupt, or if the entry needs a newer
+/// build.
 pub(crate) fn apply(
     tx: &mut Tx<'_>,
-    entry: u64,
+    log_index: u64,
     proposal: &Proposal,
 ) -> Result<Applied, StoreError> {
-    let next = LogicalTime::from_unix_micros(tx.index.time.unix_micros() + 1);
-    tx.time = proposal.stamp.max(next);
-    let before = std::mem::replace(&mut tx.index.time, tx.time);
+    // Logical time increases strictly, even if the proposal's timestamp does not.
+    let earliest = LogicalTime::from_unix_micros(tx.index.time.unix_micros() + 1);
+    tx.time = proposal.stamp.max(earliest);
+    let previous_time = std::mem::replace(&mut tx.index.time, tx.time);
     tx.by = proposal.by;
-    tx.entry = entry;
+    tx.entry = log_index;
     tx.effects.clear();
-    batch::handle_passed(tx, before);
+
+    batch::handle_passed(tx, previous_time);
+
+    // A retried request gets its stored response and is not executed again.
     if let Some(request) = proposal.request
         && let Some(row) = table::request::get(&tx.over, request)?
     {
@@ -140,6 +163,7 @@ pub(crate) fn apply(
         Err(Stop::Refused(refused)) => Err(refused),
         Err(Stop::Store(error)) => return Err(error),
     };
+
     audit::note(tx, proposal, &applied)?;
     if let Some(request) = proposal.request {
         remember(tx, request, &applied);
@@ -148,7 +172,8 @@ pub(crate) fn apply(
     Ok(applied)
 }
 
-/// Writes where apply stands. Once per call, after the last item.
+/// Writes the state machine's position: applied index, logical time, Raft position and chain hash.
+/// Call this once per transaction, after the last log entry.
 pub(crate) fn finish(tx: &mut Tx<'_>) {
     meta::put_number(&mut tx.over, meta::APPLIED, tx.index.applied);
     meta::put_number(&mut tx.over, meta::TIME, tx.index.time.unix_micros());
@@ -158,6 +183,7 @@ pub(crate) fn finish(tx: &mut Tx<'_>) {
     tx.index.chain.write(&mut tx.over);
 }
 
+/// Checks that the proposal's actor may run its command, and then runs the command.
 fn carry_out(tx: &mut Tx<'_>, proposal: &Proposal) -> Result<Reply, Stop> {
     let command = &proposal.command;
     if let Some(actor) = &proposal.actor {
@@ -193,7 +219,7 @@ fn carry_out(tx: &mut Tx<'_>, proposal: &Proposal) -> Result<Reply, Stop> {
     }
 }
 
-/// The first answer to a request that was applied before.
+/// Rebuilds the response to a request that was already applied, from its stored `row`.
 fn recall(tx: &Tx<'_>, row: RequestRow) -> Result<Applied, StoreError> {
     match row.answer {
         Answer::Whole(applied) => Ok(applied),
@@ -206,8 +232,10 @@ fn recall(tx: &Tx<'_>, row: RequestRow) -> Result<Applied, StoreError> {
     }
 }
 
+/// Stores the response to `request`, so that a retry gets the same response, and schedules its
+/// expiry. For an opened job only the jid is stored, because its minions are in the job's row.
 fn remember(tx: &mut Tx<'_>, request: RequestId, applied: &Applied) {
-    let answer = match applied {
+    let response = match applied {
         Ok(Reply::Opened { jid, .. }) => Answer::Opened(*jid),
         Ok(
             Reply::Done
@@ -222,7 +250,7 @@ fn remember(tx: &mut Tx<'_>, request: RequestId, applied: &Applied) {
     table::request::put(
         &mut tx.over,
         request,
-        &RequestRow { answer, revision: tx.entry, digest: request.digest() },
+        &RequestRow { answer: response, revision: tx.entry, digest: request.digest() },
     );
     timeline::put(&mut tx.over, Due::Request, tx.time, request.as_bytes());
 }

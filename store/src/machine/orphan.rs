@@ -1,9 +1,11 @@
-//! Returns for jobs that the truth does not hold (any more): kept under their jid for as long as
-//! results are kept, and no more than [`ORPHANS_BYTES_MAX`] of them, the oldest going first. A
-//! minion may forget what it was told is an orphan.
+//! Stores *orphans*, which are returns for jobs that are not, or no longer, in the tables.
 //!
-//! A minion keeps no more than it leaves free for the others (the rule of [`crate::shares`]); its
-//! further orphans are dropped.
+//! An orphan is stored under its jid for as long as job results are retained. If the total exceeds
+//! [`ORPHANS_BYTES_MAX`], the oldest orphans are deleted first. A minion may delete its copy of a
+//! return once it learns that the return is an orphan.
+//!
+//! One minion may not use more space than it leaves free for the others (the rule of
+//! [`crate::shares`]). Its further orphans are dropped.
 
 use super::Tx;
 use crate::error::StoreError;
@@ -14,10 +16,18 @@ use crate::table::timeline::{self, Due};
 use saltern_wire::job::{Recorded, ReturnPart};
 use saltern_wire::{LogicalTime, Ordinal};
 
-/// Most bytes of pieces kept. Orphans come from outboxes that were away for longer than results are
-/// kept: rare, but a minion can make them up, and what it makes up is on the disk of every master.
+/// The maximum total size of stored orphans (returns for unknown jobs), in bytes.
+///
+/// Real orphans are rare. They come from minions that were offline for longer than results are
+/// retained. But a minion can also fabricate them, and they take disk space on every master.
 const ORPHANS_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
+/// Stores one part of a return whose job is not in the tables.
+///
+/// Returns `Untargeted` for an unknown minion. Otherwise returns `Orphan`, even if the part was
+/// dropped as a duplicate or because the minion has used up its share of the space.
+///
+/// Fails if the stored orphans cannot be read.
 pub(super) fn keep(
     tx: &mut Tx<'_>,
     ordinal: Ordinal,
@@ -32,8 +42,9 @@ pub(super) fn keep(
         return Ok(Recorded::Orphan);
     }
 
-    let own = tx.index.orphans_bytes_by.get(&ordinal).copied().unwrap_or(0);
-    if own > ORPHANS_BYTES_MAX.saturating_sub(tx.index.orphans_bytes) {
+    // Drop the part if this minion already uses more space than is still free.
+    let minion_bytes = tx.index.orphans_bytes_by.get(&ordinal).copied().unwrap_or(0);
+    if minion_bytes > ORPHANS_BYTES_MAX.saturating_sub(tx.index.orphans_bytes) {
         return Ok(Recorded::Orphan);
     }
 
@@ -49,8 +60,9 @@ pub(super) fn keep(
     timeline::put(&mut tx.over, Due::Orphan, tx.time, &subject);
     let cost = returns::orphan_cost(&tx.over, &subject)?;
     tx.index.orphans_bytes += cost;
-    tx.index.orphans_bytes_by.insert(ordinal, own + cost);
+    tx.index.orphans_bytes_by.insert(ordinal, minion_bytes + cost);
 
+    // Delete the oldest orphans until the total is within the limit.
     while tx.index.orphans_bytes > ORPHANS_BYTES_MAX {
         let oldest = timeline::first(&tx.over, &tx.over.horizons, Due::Orphan, 1)?.pop();
         let Some((time, oldest)) = oldest else { break };
@@ -62,7 +74,10 @@ pub(super) fn keep(
     Ok(Recorded::Orphan)
 }
 
-/// Removes one piece. Used by ticks, too.
+/// Deletes one stored part of an orphaned return, and updates the byte counts. `recorded` and
+/// `subject` identify the part in the timeline. Ticks also call this for expired orphans.
+///
+/// Fails if the part cannot be read or `subject` is malformed.
 pub(super) fn forget(
     tx: &mut Tx<'_>,
     recorded: LogicalTime,
@@ -71,8 +86,10 @@ pub(super) fn forget(
     let cost = returns::orphan_cost(&tx.over, subject)?;
     let ordinal = returns::orphan_sender(subject)?;
     tx.index.orphans_bytes = tx.index.orphans_bytes.saturating_sub(cost);
-    if let Some(own) = tx.index.orphans_bytes_by.remove(&ordinal).filter(|own| *own > cost) {
-        tx.index.orphans_bytes_by.insert(ordinal, own - cost);
+    if let Some(minion_bytes) =
+        tx.index.orphans_bytes_by.remove(&ordinal).filter(|minion_bytes| *minion_bytes > cost)
+    {
+        tx.index.orphans_bytes_by.insert(ordinal, minion_bytes - cost);
     }
 
     returns::delete_piece(&mut tx.over, Table::Orphans, subject);

@@ -1,5 +1,7 @@
-//! Labels and secrets. Labels end with the minion's key; secrets stay until an admin deletes them,
-//! and their number is bounded.
+//! Minion labels and pillar secrets.
+//!
+//! A minion's labels are deleted with its key. Secrets stay until an admin deletes them, and their
+//! number is limited.
 
 use super::{Stop, Tx};
 use crate::command::{CommandError, Effect, Reply};
@@ -11,6 +13,10 @@ use saltern_wire::key::KeyState;
 use saltern_wire::limits::SECRETS_MAX;
 use saltern_wire::pillar::{LabelChange, Readers, SecretRecord, check_labels, check_word};
 
+/// Applies a command that changes a minion's labels, or sets or deletes a pillar secret.
+///
+/// Fails if the minion is not accepted, the secret does not exist, an argument is invalid, there
+/// are too many secrets, or the value was encrypted with an outdated key.
 pub(super) fn apply(
     tx: &mut Tx<'_>,
     command: &PillarCommand,
@@ -38,14 +44,14 @@ pub(super) fn apply(
     Ok(Reply::Done)
 }
 
-/// The action and its target in the audit log.
+/// Returns the action and the target of `command` for the audit log.
 pub(super) fn describe(command: &PillarCommand) -> (&'static str, String) {
     match command {
         PillarCommand::Label { minion, change } => {
             let set = change.set.iter().map(|(name, value)| format!(" {name}={value}"));
-            let words: String =
+            let changes: String =
                 set.chain(change.remove.iter().map(|name| format!(" {name}-"))).collect();
-            ("minion.label", format!("{minion}{words}"))
+            ("minion.label", format!("{minion}{changes}"))
         }
         PillarCommand::SetSecret { name, value, readers } => (
             if value.is_some() { "secret.set" } else { "secret.give" },
@@ -57,6 +63,8 @@ pub(super) fn describe(command: &PillarCommand) -> (&'static str, String) {
     }
 }
 
+/// Removes and sets labels of an accepted minion. Fails if the minion is not accepted or the
+/// resulting labels are invalid.
 fn label(tx: &mut Tx<'_>, minion: &MinionId, change: &LabelChange) -> Result<(), Stop> {
     let key = tx.index.keys.get(minion).filter(|key| key.state == KeyState::Accepted);
     let Some(ordinal) = key.and_then(|key| key.ordinal) else {
@@ -75,6 +83,7 @@ fn label(tx: &mut Tx<'_>, minion: &MinionId, change: &LabelChange) -> Result<(),
     Ok(())
 }
 
+/// Returns the pillar secret `name`. Fails if the name is invalid or there is no such secret.
 fn held(tx: &Tx<'_>, name: &str) -> Result<SealedSecret, Stop> {
     check_word("name of a secret", name).map_err(invalid)?;
     let missing = || {
@@ -85,7 +94,11 @@ fn held(tx: &Tx<'_>, name: &str) -> Result<SealedSecret, Stop> {
     Ok(pillar::secret(&tx.over, name)?.ok_or_else(missing)?)
 }
 
-/// The secret `name` with a new value and the readers that it has.
+/// Builds the pillar secret `name` with a new encrypted `value`, without storing it. An existing
+/// secret keeps its readers.
+///
+/// Fails if the name is invalid, the value was encrypted under an outdated state secret, or a new
+/// secret would exceed [`SECRETS_MAX`].
 fn with_value(
     tx: &Tx<'_>,
     name: &str,
@@ -94,7 +107,7 @@ fn with_value(
 ) -> Result<SealedSecret, Stop> {
     check_word("name of a secret", name).map_err(invalid)?;
 
-    // A master that was removed knows the former state secret.
+    // Reject a value encrypted under an earlier state secret, which a removed master may know.
     if value.epoch != meta::secrets(&tx.over)?.epoch {
         return Err(CommandError::Conflict(format!(
             "the state secret has just changed: set {name} again"

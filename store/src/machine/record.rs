@@ -1,14 +1,17 @@
-//! Returns: an upsert on (jid, ordinal). The first complete answer wins, an identical one is a
-//! no-op, a different one is kept beside it.
+//! Records the returns of jobs, at most one per job and minion.
 //!
-//! A refusal is weaker than a result. A minion whose disk takes nothing refuses what it is offered,
-//! and forgets that with its process; if the refusal is still on its way when the job is offered
-//! again, the minion runs it. Then the result stands, whichever of the two comes first. In a batch,
-//! such a late refusal is ignored once the minion has claimed its slot: it would free the slot
-//! while the job runs.
+//! The first complete return wins. An identical return changes nothing, and a different one is
+//! stored separately as a conflict. A large return arrives in several parts, which are assembled
+//! here.
 //!
-//! A return that cannot be read, or whose pieces do not fit their digest, is settled as failed with
-//! the reason as its value: refusing it would refuse the returns of other minions in the same
+//! A real result takes precedence over a *refusal*, a return which reports that the job was not
+//! run. A minion that cannot write to its disk refuses jobs, and forgets this when it restarts. If
+//! the job is offered again while the refusal is still in transit, the minion runs it. The result
+//! then wins, whichever of the two arrives first. In a batch, a late refusal is ignored once the
+//! minion has claimed its slot, because it would free the slot while the job is running.
+//!
+//! A return that cannot be decoded or does not match its digest is recorded as a failure, with the
+//! reason as its value. Rejecting it would also reject the other minions' returns in the same log
 //! entry, and dropping it would leave the job open.
 
 use super::job::{self, Involvement};
@@ -22,13 +25,18 @@ use saltern_wire::limits::RETURN_PART_BYTES_MAX;
 use saltern_wire::value::check_return_depth;
 use saltern_wire::{JobId, Ordinal, Value};
 
-/// Pieces of contradicting answers kept per minion and job: enough to see in what they differ. A
-/// minion can make up as many as it likes.
+/// The maximum number of parts of conflicting returns that are stored per job and minion. This is
+/// enough to see how the returns differ. A limit is needed because a minion can fabricate any
+/// number of them.
 const CONFLICT_PIECES_MAX: usize = 4;
-/// Most pieces of one return, whatever the setting `return_bytes_max` says: their numbers are held
-/// in one row.
+/// The maximum number of parts of one return, regardless of the setting `return_bytes_max`. The
+/// numbers of all received parts must fit into one row.
 const PARTS_MAX: u16 = 4096;
 
+/// Records parts of returns, each with the ordinal of the minion that sent it. The reply has one
+/// verdict per part, in the same order.
+///
+/// Fails only on a storage error.
 pub(super) fn record(tx: &mut Tx<'_>, parts: &[(Ordinal, ReturnPart)]) -> Result<Reply, Stop> {
     let mut verdicts = Vec::with_capacity(parts.len());
     for (ordinal, part) in parts {
@@ -37,6 +45,8 @@ pub(super) fn record(tx: &mut Tx<'_>, parts: &[(Ordinal, ReturnPart)]) -> Result
     Ok(Reply::Recorded(verdicts))
 }
 
+/// Records one part of a return from the minion `ordinal`, and returns the verdict for that minion.
+/// A small return consists of a single part.
 fn record_part(
     tx: &mut Tx<'_>,
     ordinal: Ordinal,
@@ -46,6 +56,7 @@ fn record_part(
         Involvement::NoJob => return orphan::keep(tx, ordinal, part),
         Involvement::Untargeted => return Ok(Recorded::Untargeted),
         Involvement::Owing => {
+            // Ignore a late refusal, which would free the batch slot of a running minion.
             let may_be_running =
                 tx.index.open.get(&part.jid).is_some_and(|open| open.has_confirmed_slot(ordinal));
             if may_be_running && is_refusal(part.parts, &part.body) {
@@ -53,19 +64,21 @@ fn record_part(
             }
         }
         Involvement::Settled => {
-            if let Some(held) = returns::get(&tx.over, part.jid, ordinal)? {
-                let refused =
-                    [is_refusal(held.parts, &held.body), is_refusal(part.parts, &part.body)];
-                match refused {
-                    // It ran the job after all.
-                    [true, false] => {}
-                    [false, true] => return Ok(Recorded::Duplicate),
-                    [true, true] | [false, false] => return contradict(tx, ordinal, part, &held),
+            if let Some(stored) = returns::get(&tx.over, part.jid, ordinal)? {
+                let stored_is_refusal = is_refusal(stored.parts, &stored.body);
+                let new_is_refusal = is_refusal(part.parts, &part.body);
+                match (stored_is_refusal, new_is_refusal) {
+                    // The minion ran the job after all, so the result replaces the refusal.
+                    (true, false) => {}
+                    // A refusal never replaces a result.
+                    (false, true) => return Ok(Recorded::Duplicate),
+                    (true, true) | (false, false) => return contradict(tx, ordinal, part, &stored),
                 }
             }
         }
     }
 
+    // A malformed part is recorded as a failure, so that the job does not wait forever.
     if let Some(reason) = malformed(tx, part) {
         return finish(tx, ordinal, part, Err(reason));
     }
@@ -77,14 +90,18 @@ fn record_part(
     assemble(tx, ordinal, part)
 }
 
-/// Whether an answer of so many parts, of which `body` is the only one, says that the job was not
-/// run.
+/// Returns whether a return reports that the minion refused to run the job. `parts` is the return's
+/// number of parts. A refusal always has a single part, `body`.
 fn is_refusal(parts: u16, body: &[u8]) -> bool {
-    let outcome = (parts == 1).then(|| saltern_wire::decode::<Outcome>(body));
-    matches!(outcome, Some(Ok(Outcome { kind: OutcomeKind::Refused, .. })))
+    parts == 1
+        && matches!(
+            saltern_wire::decode::<Outcome>(body),
+            Ok(Outcome { kind: OutcomeKind::Refused, .. })
+        )
 }
 
-/// What is wrong with a piece by itself.
+/// Returns the reason why a part of a return has invalid numbering or size, or `None` if it is
+/// valid.
 fn malformed(tx: &Tx<'_>, part: &ReturnPart) -> Option<String> {
     if part.parts == 0 || part.part >= part.parts || part.parts > PARTS_MAX {
         return Some(format!("part {} of {} is not a part", part.part, part.parts));
@@ -99,6 +116,7 @@ fn malformed(tx: &Tx<'_>, part: &ReturnPart) -> Option<String> {
     too_large(tx, part.body.len() as u64)
 }
 
+/// Returns an error message if a return of this size exceeds the setting `return_bytes_max`.
 fn too_large(tx: &Tx<'_>, bytes: u64) -> Option<String> {
     let max = tx.index.settings.return_bytes_max;
     let reason =
@@ -106,7 +124,8 @@ fn too_large(tx: &Tx<'_>, bytes: u64) -> Option<String> {
     (bytes > max).then(reason)
 }
 
-/// The outcome in `bytes`, if they are what `digest` says.
+/// Decodes the complete return in `bytes`. Fails with the reason if the bytes do not match
+/// `digest`, cannot be decoded or are nested too deeply.
 fn read(bytes: &[u8], digest: &[u8; 32]) -> Result<Outcome, String> {
     if blake3::hash(bytes).as_bytes() != digest {
         return Err("its bytes do not fit its digest".into());
@@ -116,17 +135,18 @@ fn read(bytes: &[u8], digest: &[u8; 32]) -> Result<Outcome, String> {
     Ok(outcome)
 }
 
-/// Keeps one piece of a long answer. A piece of another answer makes the earlier, incomplete one
-/// go.
+/// Stores one part of a multi-part return, and records the return once all parts have arrived. A
+/// part of a different return discards the minion's earlier, incomplete one.
 fn assemble(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Recorded, StoreError> {
     let jid = part.jid;
-    let held = if job::may_be_partial(tx, jid, ordinal) {
+    let stored = if job::may_be_partial(tx, jid, ordinal) {
         returns::assembly(&tx.over, jid, ordinal)?
     } else {
         None
     };
 
-    let mut row = match held {
+    // Continue the stored assembly if this part belongs to it. Otherwise start a new one.
+    let mut row = match stored {
         Some(row) if row.digest == part.digest && row.parts == part.parts => row,
         other => {
             if other.is_some() {
@@ -136,8 +156,9 @@ fn assemble(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Reco
         }
     };
 
-    let Err(place) = row.have.binary_search(&part.part) else { return Ok(Recorded::Part) };
-    row.have.insert(place, part.part);
+    // Count the part, unless it has arrived before.
+    let Err(position) = row.have.binary_search(&part.part) else { return Ok(Recorded::Part) };
+    row.have.insert(position, part.part);
     row.bytes += part.body.len() as u64;
     if let Some(reason) = too_large(tx, row.bytes) {
         returns::clear_parts(&mut tx.over, jid, ordinal);
@@ -152,10 +173,11 @@ fn assemble(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Reco
         return Ok(Recorded::Part);
     }
 
+    // All parts have arrived, so join and decode them.
     returns::delete_assembly(&mut tx.over, jid, ordinal);
     job::note_partial(tx, jid, ordinal, false);
-    let whole = returns::join(&tx.over, jid, ordinal)?;
-    let outcome = read(&whole, &part.digest);
+    let joined = returns::join(&tx.over, jid, ordinal)?;
+    let outcome = read(&joined, &part.digest);
     if outcome.is_err() {
         returns::clear_parts(&mut tx.over, jid, ordinal);
     }
@@ -163,7 +185,10 @@ fn assemble(tx: &mut Tx<'_>, ordinal: Ordinal, part: &ReturnPart) -> Result<Reco
     finish(tx, ordinal, part, outcome)
 }
 
-/// Records the first complete answer. `part` is its last piece, or its only one.
+/// Records a minion's complete return, updates its progress, and closes the job if it is done.
+///
+/// `part` is the part that completed the return. If `outcome` is an error, the return is recorded
+/// as a failure with that reason.
 fn finish(
     tx: &mut Tx<'_>,
     ordinal: Ordinal,
@@ -171,6 +196,8 @@ fn finish(
     outcome: Result<Outcome, String>,
 ) -> Result<Recorded, StoreError> {
     let jid = part.jid;
+
+    // The body of a valid multi-part return stays in the table of parts.
     let (outcome, body) = match outcome {
         Ok(outcome) => (outcome, if part.parts == 1 { part.body.clone() } else { Vec::new() }),
         Err(reason) => {
@@ -181,12 +208,12 @@ fn finish(
     };
 
     if part.parts == 1 {
-        // An incomplete answer that was begun before has lost.
+        // This return supersedes any incomplete multi-part return from the same minion.
         drop_assembly(tx, jid, ordinal)?;
     }
 
-    // A minion that owes an answer has no return on record; otherwise, a return on record here can
-    // only be an earlier refusal.
+    // If a return is already stored, it can only be an earlier refusal. That refusal was counted as
+    // the minion's return, so only the progress changes now.
     let had_refused =
         !job::is_owed(tx, jid, ordinal) && returns::get(&tx.over, jid, ordinal)?.is_some();
     let row =
@@ -198,7 +225,7 @@ fn finish(
         job::put_result(tx, jid, ordinal, progress_of(&outcome))?;
     }
 
-    // Every expected minion has an ordinal, and every ordinal has a name.
+    // Every targeted minion has an ordinal, and every ordinal has a minion id.
     if let Some(minion) = tx.name(ordinal) {
         let record = ReturnRecord { jid, minion, ordinal, outcome, via: tx.by, recorded: tx.time };
         tx.effects.push(Effect::Returned { record: Box::new(record) });
@@ -208,6 +235,7 @@ fn finish(
     Ok(Recorded::Committed)
 }
 
+/// Deletes the parts of a minion's incomplete multi-part return for a job, if there are any.
 fn drop_assembly(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal) -> Result<(), StoreError> {
     if job::may_be_partial(tx, jid, ordinal) && returns::assembly(&tx.over, jid, ordinal)?.is_some()
     {
@@ -217,6 +245,7 @@ fn drop_assembly(tx: &mut Tx<'_>, jid: JobId, ordinal: Ordinal) -> Result<(), St
     Ok(())
 }
 
+/// Returns the failed outcome that is recorded in place of an unusable return.
 fn unreadable(reason: &str) -> Outcome {
     Outcome {
         kind: OutcomeKind::Finished,
@@ -235,21 +264,24 @@ fn progress_of(outcome: &Outcome) -> Progress {
     }
 }
 
-/// An answer is there already: the same again, or a different one, which is kept beside it.
+/// Handles a return from a minion for which the return `stored` is already stored.
+///
+/// An identical return is a duplicate. A different return is a conflict, and up to
+/// [`CONFLICT_PIECES_MAX`] such parts are stored for inspection.
 fn contradict(
     tx: &mut Tx<'_>,
     ordinal: Ordinal,
     part: &ReturnPart,
-    held: &ReturnRow,
+    stored: &ReturnRow,
 ) -> Result<Recorded, StoreError> {
-    if held.digest == part.digest {
+    if stored.digest == part.digest {
         return Ok(Recorded::Duplicate);
     }
 
     let subject = returns::piece_subject(part.jid, ordinal, &part.digest, part.part);
-    let known = returns::piece_bytes(&tx.over, Table::Conflicts, &subject)?.is_some();
-    let kept = returns::conflicts(&tx.over, part.jid, ordinal, CONFLICT_PIECES_MAX)?;
-    if !known && kept < CONFLICT_PIECES_MAX {
+    let is_stored = returns::piece_bytes(&tx.over, Table::Conflicts, &subject)?.is_some();
+    let conflict_count = returns::conflicts(&tx.over, part.jid, ordinal, CONFLICT_PIECES_MAX)?;
+    if !is_stored && conflict_count < CONFLICT_PIECES_MAX {
         let row = ReturnRow {
             digest: part.digest,
             parts: part.parts,

@@ -1,19 +1,22 @@
-//! Forgets jobs that were done long enough ago, with all that was recorded for them: whole buckets
-//! of time, in few removals of ranges.
+//! Deletes finished jobs, with everything recorded for them, when their retention period is over.
 //!
 //! ```text
 //!   jids rise with time:   … [ done  done  done  done ] open [ done  done ] │ not due yet …
-//!                              └── one removal a table ─┘       └─ another ─┘
+//!                              └─ one range deletion ──┘       └─ another ─┘
 //! ```
 //!
-//! Everything recorded for a job stands under its jid, so that neighbours go together: a run of due
-//! jobs is one removal of a range in each table, whether it has one job or thousands with a million
-//! returns. A job is due when the bucket of time in which it was done is over for as long as
-//! results are kept; a bucket is a twenty-fourth of that, so that removals stay few for ever. What
-//! is left of a removed range on the disk is the business of [`crate::tables::Tables::reclaim`].
+//! All rows of a job have keys that start with its jid. A *run* of adjacent expired jobs can
+//! therefore be removed with one range deletion per table, even if it has thousands of jobs with a
+//! million returns.
 //!
-//! **Invariants.** No job goes before its time, and none that is held stands inside of a run. One
-//! tick forgets a bounded number of jobs; what is left over is still due at the next one.
+//! To keep range deletions rare, jobs expire in time *buckets* of a twenty-fourth of the retention
+//! period. A job is due once the retention period has passed since the end of the bucket in which
+//! it finished. [`crate::tables::Tables::reclaim`] later frees the disk space of deleted ranges.
+//!
+//! # Invariants
+//!
+//! - No job is deleted early, and a run never includes a job that must be retained.
+//! - One tick deletes a bounded number of jobs. The rest are still due at the next tick.
 
 use super::Tx;
 use super::tick::before;
@@ -27,47 +30,58 @@ use saltern_wire::{JobId, LogicalTime};
 use std::ops::{Bound, ControlFlow};
 use std::time::Duration;
 
-/// Jobs that one tick forgets at most: two rows are read for each, some ten milliseconds in all.
+/// The maximum number of expired jobs that one tick deletes. Two rows are read for each job, which
+/// takes about ten milliseconds in total.
 const JOBS_PER_TICK_MAX: usize = 2048;
 
-/// Jobs between the due ones that one tick looks at, at most. Beyond it, due jobs go one by one.
+/// The maximum number of finished jobs that one tick scans to find ranges of expired jobs. Expired
+/// jobs beyond the scanned ones are deleted individually.
 const LOOKED_PER_TICK_MAX: usize = 4 * JOBS_PER_TICK_MAX;
 
-/// Buckets that the time for which results are kept is divided into.
+/// The number of time buckets into which the retention period is divided. All jobs that finished in
+/// one bucket expire together.
 const BUCKETS: u64 = 24;
 
-/// Shortest bucket: removals of ranges are not made more often.
+/// The minimum length of a retention bucket, which limits how often ranges of jobs are deleted.
 const BUCKET_MIN: Duration = Duration::from_secs(1);
 
-/// Longest bucket, and so the longest that bucketing keeps a job past its retention.
+/// The maximum length of a retention bucket. This is also the longest time by which bucketing
+/// delays a job's deletion.
 const BUCKET_MAX: Duration = Duration::from_secs(3600);
 
-/// Length of a bucket, in microseconds.
-fn bucket(kept: Duration) -> u64 {
-    let length = Duration::from_secs(kept.as_secs() / BUCKETS).clamp(BUCKET_MIN, BUCKET_MAX);
+/// Returns the length of a time bucket for the retention period `retention`, in microseconds.
+fn bucket(retention: Duration) -> u64 {
+    let length = Duration::from_secs(retention.as_secs() / BUCKETS).clamp(BUCKET_MIN, BUCKET_MAX);
     cast::micros(length)
 }
 
-/// When what was done at `done` is forgotten: its bucket is over, and has been for as long as
-/// results are kept.
-pub(super) fn due(done: LogicalTime, kept: Duration) -> LogicalTime {
-    let bucket = bucket(kept);
+/// Returns the time at which a job that finished at `done` is due for deletion. This is the end of
+/// the job's time bucket plus the retention period `retention`.
+pub(super) fn due(done: LogicalTime, retention: Duration) -> LogicalTime {
+    let bucket = bucket(retention);
     LogicalTime::from_unix_micros((done.unix_micros() / bucket + 1).saturating_mul(bucket))
-        .plus(kept)
+        .plus(retention)
 }
 
-/// Forgets what is due.
-pub(super) fn forget(tx: &mut Tx<'_>, kept: Duration) -> Result<(), StoreError> {
-    let bucket = bucket(kept);
-    let Some(over) = before(tx.time, kept).map(|end| end.unix_micros() / bucket * bucket) else {
+/// Deletes up to [`JOBS_PER_TICK_MAX`] finished jobs that have outlived the retention period
+/// `retention`, with all their rows.
+///
+/// Fails if the timeline or the jobs cannot be read.
+pub(super) fn forget(tx: &mut Tx<'_>, retention: Duration) -> Result<(), StoreError> {
+    // Only jobs that finished before the cutoff, rounded down to a bucket boundary, are due.
+    let bucket = bucket(retention);
+    let Some(cutoff_micros) =
+        before(tx.time, retention).map(|end| end.unix_micros() / bucket * bucket)
+    else {
         return Ok(());
     };
-    let Some(newest) = over.checked_sub(1).map(LogicalTime::from_unix_micros) else {
+    let Some(latest_due) = cutoff_micros.checked_sub(1).map(LogicalTime::from_unix_micros) else {
         return Ok(());
     };
 
+    // Take the due jobs off the timeline, and note in the transaction's cache that they are gone.
     let due =
-        timeline::upto(&tx.over, &tx.over.horizons, Due::Retention, newest, JOBS_PER_TICK_MAX)?;
+        timeline::upto(&tx.over, &tx.over.horizons, Due::Retention, latest_due, JOBS_PER_TICK_MAX)?;
     let Some((time, subject)) = due.last() else { return Ok(()) };
     timeline::delete_upto(&mut tx.over, Due::Retention, *time, subject);
     let jids =
@@ -84,19 +98,21 @@ pub(super) fn forget(tx: &mut Tx<'_>, kept: Duration) -> Result<(), StoreError> 
     Ok(())
 }
 
-/// Puts `due` jobs together with whom no held job stands between: first and last of each run.
+/// Groups the `due` jobs into runs that can each be deleted as one key range, because no retained
+/// job lies between them. Returns the first and the last jid of each run.
 fn runs(tx: &Tx<'_>, mut due: Vec<JobId>) -> Result<Vec<(JobId, JobId)>, StoreError> {
     due.sort_unstable();
     due.dedup();
     let (Some(first), Some(last)) = (due.first(), due.last()) else { return Ok(Vec::new()) };
 
-    // Jobs that are done and not due yet, between the first due one and the last.
-    let mut kept = Vec::new();
-    let mut looked = 0;
+    // Find the finished jobs that lie between the due jobs but must still be retained. The scan is
+    // bounded, so nothing is known about the jobs after `scanned_upto`.
+    let mut retained = Vec::new();
+    let mut scanned = 0;
 
-    let mut wrong = None;
-    let mut waiting = due.iter().peekable();
-    let mut seen_upto = *last;
+    let mut failure = None;
+    let mut remaining_due = due.iter().peekable();
+    let mut scanned_upto = *last;
     tx.over.visit(
         Table::JobEnds,
         &job::span(*first, *last),
@@ -105,40 +121,44 @@ fn runs(tx: &Tx<'_>, mut due: Vec<JobId>) -> Result<Vec<(JobId, JobId)>, StoreEr
             let jid = match job::jid_of(Table::JobEnds, key) {
                 Ok(jid) => jid,
                 Err(error) => {
-                    wrong = Some(error);
+                    failure = Some(error);
                     return ControlFlow::Break(());
                 }
             };
 
-            looked += 1;
-            if looked > LOOKED_PER_TICK_MAX {
-                seen_upto = jid;
+            scanned += 1;
+            if scanned > LOOKED_PER_TICK_MAX {
+                scanned_upto = jid;
                 return ControlFlow::Break(());
             }
 
-            while waiting.next_if(|due| **due < jid).is_some() {}
-            if waiting.peek() != Some(&&jid) {
-                kept.push(jid);
+            // Both lists are sorted, so skip the due jobs before this one and compare the next.
+            while remaining_due.next_if(|due| **due < jid).is_some() {}
+            if remaining_due.peek() != Some(&&jid) {
+                retained.push(jid);
             }
 
             ControlFlow::Continue(())
         },
     )?;
 
-    if let Some(error) = wrong {
+    if let Some(error) = failure {
         return Err(error);
     }
 
-    let held_between = |low: JobId, high: JobId| {
-        let next = kept.partition_point(|jid| *jid <= low);
-        let done = kept.get(next).is_some_and(|jid| *jid < high);
-        done || tx.index.open.range((Bound::Excluded(low), Bound::Excluded(high))).next().is_some()
+    // Checks whether a retained job, either finished or open, lies strictly between two jids.
+    let has_retained_between = |low: JobId, high: JobId| {
+        let next = retained.partition_point(|jid| *jid <= low);
+        let has_finished = retained.get(next).is_some_and(|jid| *jid < high);
+        has_finished
+            || tx.index.open.range((Bound::Excluded(low), Bound::Excluded(high))).next().is_some()
     };
 
+    // Extend the current run wherever that is known to be safe. Otherwise start a new run.
     let mut runs: Vec<(JobId, JobId)> = Vec::new();
     for jid in due {
         match runs.last_mut() {
-            Some((_, end)) if jid <= seen_upto && !held_between(*end, jid) => *end = jid,
+            Some((_, end)) if jid <= scanned_upto && !has_retained_between(*end, jid) => *end = jid,
             Some(_) | None => runs.push((jid, jid)),
         }
     }
@@ -153,18 +173,18 @@ mod tests {
     #[test]
     fn a_job_is_kept_for_its_time_and_at_most_one_bucket_longer() {
         let second = 1_000_000;
-        for (kept, bucket_seconds) in
+        for (retention, bucket_seconds) in
             [(0, 1), (23, 1), (240, 10), (86_400, 3600), (30 * 86_400, 3600)]
         {
-            let kept = Duration::from_secs(kept);
-            assert_eq!(bucket(kept), bucket_seconds * second, "{kept:?}");
+            let retention = Duration::from_secs(retention);
+            assert_eq!(bucket(retention), bucket_seconds * second, "{retention:?}");
 
             for done in [0, 1, 17 * second + 5, 86_400 * second - 1, 86_400 * second] {
                 let done = LogicalTime::from_unix_micros(done);
-                let late = due(done, kept).since(done.plus(kept));
+                let delay = due(done, retention).since(done.plus(retention));
                 assert!(
-                    late > Duration::ZERO && late <= Duration::from_secs(bucket_seconds),
-                    "{kept:?} {done} {late:?}"
+                    delay > Duration::ZERO && delay <= Duration::from_secs(bucket_seconds),
+                    "{retention:?} {done} {delay:?}"
                 );
             }
         }

@@ -1,10 +1,10 @@
-//! Reads every row of the truth in turn, a few with every tick, so that the chain hash
-//! ([`crate::table::chain`]) also covers what no command reads: a row that differs on one replica
-//! shows within one round.
+//! Reads the rows of the replicated state in a cycle, a few per tick, and feeds them into the chain
+//! hash ([`crate::table::chain`]) that replicas compare. The hash thus also covers rows that no
+//! command reads, and a row that differs on one replica is detected within one round.
 //!
-//! What is read depends on the state alone: every replica reads the same rows at the same entry.
-//! The position is a row of the truth. Rows that are created behind that position are read in the
-//! next round.
+//! The choice of rows depends only on the replicated state, which includes the scrub's position.
+//! Every replica therefore reads the same rows at the same log entry. Rows that are created in the
+//! part already scrubbed are read in the next round.
 
 use super::Tx;
 use crate::error::StoreError;
@@ -13,17 +13,21 @@ use crate::table::meta;
 use crate::table::overlay::Read;
 use std::ops::ControlFlow;
 
-/// Rows that one tick reads at most: a fraction of a millisecond when they are in memory, a few
-/// when they are not.
+/// The maximum number of rows that one tick scrubs. This takes a fraction of a millisecond if the
+/// rows are in memory, and a few milliseconds otherwise.
 const ROWS_PER_TICK_MAX: usize = 256;
 
-/// Bytes after which a tick reads no further row.
+/// The number of bytes after which a tick stops scrubbing further rows.
 const BYTES_PER_TICK_MAX: usize = 256 * 1024;
 
-/// The tables of a round, in order. Frozen: what replicas read alike must not depend on their
-/// builds. A table that comes later is appended behind the level that brings it. Absent: what
-/// stands in memory and is compared by whatever it decides, and the rows of the table of single
-/// values, some of which belong to no entry.
+/// The tables that the scrub reads, in order.
+///
+/// This list is frozen, because all replicas must read the same rows whatever their build. A new
+/// table may only be appended together with a feature level that enables it.
+///
+/// Some tables that are held in memory are left out, because differences there show up in the
+/// decisions made from them. The `Meta` table is left out because some of its rows do not belong to
+/// any log entry.
 const ROUND: [Table; 17] = [
     Table::Keys,
     Table::Denied,
@@ -44,54 +48,64 @@ const ROUND: [Table; 17] = [
     Table::Pillar,
 ];
 
-/// Reads on from where the last tick stopped.
+/// Reads the next rows of the scrub, continuing where the previous tick stopped, and feeds them
+/// into the hash that replicas compare.
+///
+/// Fails if a table cannot be read.
 pub(super) fn walk(tx: &mut Tx<'_>) -> Result<(), StoreError> {
-    let (mut place, mut start) = position(tx)?;
-    let mut rows = 0;
+    let (mut table_index, mut start) = position(tx)?;
+    let mut row_count = 0;
     let mut bytes = 0;
-    let mut read = Vec::new();
-    while let Some(table) = ROUND.get(place).copied() {
+    let mut rows_read = Vec::new();
+
+    // Read table after table until this tick's budget is used up.
+    while let Some(table) = ROUND.get(table_index).copied() {
         let span = Span { start: start.clone(), end: None };
-        let mut next = None;
+        let mut next_key = None;
         tx.over.visit(table, &span, Direction::Forward, &mut |key, value| {
-            if rows >= ROWS_PER_TICK_MAX || bytes >= BYTES_PER_TICK_MAX {
-                next = Some(key.to_vec());
+            if row_count >= ROWS_PER_TICK_MAX || bytes >= BYTES_PER_TICK_MAX {
+                next_key = Some(key.to_vec());
                 return ControlFlow::Break(());
             }
 
-            rows += 1;
+            row_count += 1;
             bytes += key.len() + value.len();
-            read.push((table, key.to_vec(), value.to_vec()));
+            rows_read.push((table, key.to_vec(), value.to_vec()));
             ControlFlow::Continue(())
         })?;
 
-        if let Some(key) = next {
+        if let Some(key) = next_key {
             start = key;
             break;
         }
 
-        (place, start) = (place + 1, Vec::new());
+        table_index += 1;
+        start = Vec::new();
     }
 
-    if place >= ROUND.len() {
-        (place, start) = (0, Vec::new());
+    // After the last table, the next tick starts a new round.
+    if table_index >= ROUND.len() {
+        table_index = 0;
+        start = Vec::new();
     }
 
-    for (table, key, value) in read {
+    for (table, key, value) in rows_read {
         tx.over.trace.read(table, &key, &value);
     }
 
-    let place = u8::try_from(place).unwrap_or(0);
-    meta::put_bytes(&mut tx.over, meta::SCRUB, &[&[place], start.as_slice()].concat());
+    // Store the position as the table's index in one byte, followed by the next key.
+    let table_index = u8::try_from(table_index).unwrap_or(0);
+    meta::put_bytes(&mut tx.over, meta::SCRUB, &[&[table_index], start.as_slice()].concat());
     Ok(())
 }
 
-/// The table to go on with, by its place in the round, and the key from which on.
+/// Returns where the scrub continues: an index into [`SCRUBBED_TABLES`] and the first key to read
+/// there.
 fn position(tx: &Tx<'_>) -> Result<(usize, Vec<u8>), StoreError> {
     let row = meta::bytes(&tx.over, meta::SCRUB)?.unwrap_or_default();
     Ok(match row.split_first() {
-        Some((place, key)) if usize::from(*place) < ROUND.len() => {
-            (usize::from(*place), key.to_vec())
+        Some((table_index, key)) if usize::from(*table_index) < ROUND.len() => {
+            (usize::from(*table_index), key.to_vec())
         }
         Some(_) | None => (0, Vec::new()),
     })

@@ -1,12 +1,17 @@
-//! Rotation of the state secret, and which masters hold the CA's key.
+//! Rotates the state secret, and tracks which masters hold shares of the CA's key.
 //!
-//! The truth holds numbers and what is sealed, never a secret. `wanted` is above `epoch` while a
-//! rotation is due or under way. A master that leaves raises `wanted` by one, whatever it is: a
-//! secret that was handed out before, and may have reached the one that left, never comes into
-//! force. The next secret is first committed to ([`DrawnSecret`]), and then put in force.
+//! The *state secret* is a secret that all masters share, and its successive versions are numbered
+//! by *epoch*. The replicated state holds only these numbers and encrypted data, never a secret
+//! itself. While a rotation is due or in progress, the `wanted` epoch is higher than the current
+//! `epoch`. A rotation has two steps. The log first commits to the next secret ([`DrawnSecret`]),
+//! and a later command activates it.
 //!
-//! The CA's key is shared among the voters ([`saltern_wire::crypto::threshold`]). Which shares are
-//! to be dealt, by whom and to whom, is decided here, so that a dealer gives parts of nothing else.
+//! Removing a master always raises `wanted` by one, even during a rotation. A secret that was
+//! distributed earlier, and may have reached the removed master, thus never becomes active.
+//!
+//! The CA's key is split among the voters ([`saltern_wire::crypto::threshold`]). In a *sharing*,
+//! some current holders (the *dealers*) distribute new shares. The log decides who deals which
+//! shares to whom, so that a dealer never hands out anything else.
 
 use super::{Stop, Tx};
 use crate::command::{CommandError, Reply, SecretCommand};
@@ -21,24 +26,29 @@ use saltern_wire::crypto::threshold::{
 use saltern_wire::master::Role;
 use std::collections::BTreeSet;
 
-/// Longest check of a state secret: a few bytes, a nonce, a tag, and at worst a former key with its
-/// name for each secret.
+/// The maximum size of a state secret's check value, in bytes. The check value is data encrypted
+/// with the secret. It has a few bytes, a nonce and a tag, and at worst one former key with its
+/// name for each pillar secret.
 const CHECK_BYTES_MAX: usize = 1024 + 64 * saltern_wire::limits::SECRETS_MAX;
 
+/// Applies one step of rotating the state secret or of resharing the CA's key.
+///
+/// Fails if the step is invalid or does not match the rotation or sharing that is in progress.
 pub(super) fn apply(tx: &mut Tx<'_>, command: &SecretCommand) -> Result<Reply, Stop> {
-    let held = meta::secrets(&tx.over)?;
+    let secrets = meta::secrets(&tx.over)?;
     match command {
         SecretCommand::Want { epoch } => {
-            if *epoch == held.epoch && held.wanted <= held.epoch {
+            // Ignore the request if it is outdated or a rotation is already due.
+            if *epoch == secrets.epoch && secrets.wanted <= secrets.epoch {
                 meta::put_secrets(
                     &mut tx.over,
-                    meta::SecretsRow { wanted: held.epoch + 1, ..held },
+                    meta::SecretsRow { wanted: secrets.epoch + 1, ..secrets },
                 );
             }
             Ok(Reply::Done)
         }
-        SecretCommand::Draw(drawn) => draw(tx, held, drawn),
-        SecretCommand::Rotate { epoch, secret_check } => rotate(tx, held, *epoch, secret_check),
+        SecretCommand::Draw(drawn) => draw(tx, secrets, drawn),
+        SecretCommand::Rotate { epoch, secret_check } => rotate(tx, secrets, *epoch, secret_check),
         SecretCommand::Share { dealers, holders, number, commitments } => {
             share(tx, Sharing::new(*number, dealers.clone(), holders.clone()), commitments)
         }
@@ -47,21 +57,24 @@ pub(super) fn apply(tx: &mut Tx<'_>, command: &SecretCommand) -> Result<Reply, S
     }
 }
 
-fn draw(tx: &mut Tx<'_>, held: meta::SecretsRow, drawn: &DrawnSecret) -> Result<Reply, Stop> {
+/// Records the commitment to a newly generated state secret, without activating that secret.
+///
+/// Fails unless a rotation is due, `drawn` is for the next epoch, its check value has a valid size,
+/// and a master in the current master list has signed it.
+fn draw(tx: &mut Tx<'_>, secrets: meta::SecretsRow, drawn: &DrawnSecret) -> Result<Reply, Stop> {
     let epoch = drawn.epoch;
-    if epoch != held.epoch + 1 || epoch > held.wanted {
+    if epoch != secrets.epoch + 1 || epoch > secrets.wanted {
         let cause = format!(
             "the state secret {} is in force, and {epoch} is not wanted as its successor",
-            held.epoch
+            secrets.epoch
         );
         return Err(CommandError::Conflict(cause).into());
     }
 
     if drawn.secret_check.is_empty() || drawn.secret_check.len() > CHECK_BYTES_MAX {
-        let found = drawn.secret_check.len();
-        let cause = format!(
-            "the check of a state secret has 1 to {CHECK_BYTES_MAX} bytes, this one {found}"
-        );
+        let len = drawn.secret_check.len();
+        let cause =
+            format!("the check of a state secret has 1 to {CHECK_BYTES_MAX} bytes, this one {len}");
         return Err(CommandError::Invalid(cause).into());
     }
 
@@ -73,18 +86,22 @@ fn draw(tx: &mut Tx<'_>, held: meta::SecretsRow, drawn: &DrawnSecret) -> Result<
         return Err(CommandError::Conflict(cause).into());
     }
 
-    meta::put_secrets(&mut tx.over, meta::SecretsRow { drawn: Some(drawn.clone()), ..held });
+    meta::put_secrets(&mut tx.over, meta::SecretsRow { drawn: Some(drawn.clone()), ..secrets });
     Ok(Reply::Done)
 }
 
+/// Activates the state secret of `epoch`, and deletes all join tokens because they derive from the
+/// old secret.
+///
+/// Fails with `Conflict` unless the log has committed to exactly this `epoch` and `secret_check`.
 fn rotate(
     tx: &mut Tx<'_>,
-    held: meta::SecretsRow,
+    secrets: meta::SecretsRow,
     epoch: u64,
     secret_check: &[u8],
 ) -> Result<Reply, Stop> {
     let Some(drawn) =
-        held.drawn.filter(|drawn| drawn.epoch == epoch && drawn.secret_check == secret_check)
+        secrets.drawn.filter(|drawn| drawn.epoch == epoch && drawn.secret_check == secret_check)
     else {
         let cause = format!(
             "this state secret {epoch} is not the one that the log has committed to: draw it again"
@@ -97,96 +114,113 @@ fn rotate(
     meta::put_ca(&mut tx.over, &ca);
     tx.index.ca = Some(ca);
 
-    meta::put_secrets(&mut tx.over, meta::SecretsRow { epoch, wanted: held.wanted, drawn: None });
+    meta::put_secrets(
+        &mut tx.over,
+        meta::SecretsRow { epoch, wanted: secrets.wanted, drawn: None },
+    );
     end_tokens(tx)?;
     Ok(Reply::Done)
 }
 
-/// Drops the commitment to the next secret, because a master that is no longer trusted may know
-/// that secret.
+/// Drops the commitment to the next state secret, because a master that is no longer trusted may
+/// know that secret.
+///
+/// Fails if the row of secrets cannot be read.
 pub(super) fn forget_drawn(tx: &mut Tx<'_>) -> Result<(), StoreError> {
-    let held = meta::secrets(&tx.over)?;
-    if held.drawn.is_some() {
-        meta::put_secrets(&mut tx.over, meta::SecretsRow { drawn: None, ..held });
+    let secrets = meta::secrets(&tx.over)?;
+    if secrets.drawn.is_some() {
+        meta::put_secrets(&mut tx.over, meta::SecretsRow { drawn: None, ..secrets });
     }
     Ok(())
 }
 
-/// All of the CA's key is with one master: the first master, or the one that carries the truth on
-/// alone.
+/// Records that the master `holder` alone holds the entire key of the CA `ca`. This is the case
+/// after bootstrapping a cluster or forcing a new one.
+///
+/// Fails if the current record of holders cannot be read.
 pub(super) fn hold_alone(
     tx: &mut Tx<'_>,
     holder: MasterId,
     ca: PublicKey,
 ) -> Result<(), StoreError> {
-    let number = meta::ca_custody(&tx.over)?.map_or(1, |held| held.next_number());
+    let number = meta::ca_custody(&tx.over)?.map_or(1, |custody| custody.next_number());
     let row = Custody::of(Holders::alone(number, holder, ca));
     meta::put_ca_custody(&mut tx.over, &row);
     Ok(())
 }
 
+/// Returns the record of which masters hold the CA's key. Fails if there is no cluster yet.
 fn ca_custody(tx: &Tx<'_>) -> Result<Custody, Stop> {
     let missing =
         || CommandError::NotFound("there is no cluster yet; run `saltern-master init`".into());
     Ok(meta::ca_custody(&tx.over)?.ok_or_else(missing)?)
 }
 
+/// Starts a new `sharing` of the CA's key, in which the dealers distribute shares to the new
+/// holders. `commitments` has one commitment per dealer, in the order of the dealers.
+///
+/// Fails if the dealers, holders, threshold, sharing number or commitments are not acceptable.
 fn share(
     tx: &mut Tx<'_>,
     sharing: Sharing,
     commitments: &[DealerCommitment],
 ) -> Result<Reply, Stop> {
-    let held = ca_custody(tx)?;
+    let custody = ca_custody(tx)?;
     let Sharing { number, dealers, holders, threshold } = &sharing;
-    let dealing: BTreeSet<_> = dealers.iter().collect();
-    let holding: BTreeSet<_> = holders.iter().collect();
+    let distinct_dealers: BTreeSet<_> = dealers.iter().collect();
+    let distinct_holders: BTreeSet<_> = holders.iter().collect();
 
-    let fit = dealing.len() == dealers.len()
-        && dealing.iter().all(|dealer| held.holders.contains(**dealer));
-    if !fit || dealers.len() != usize::from(held.holders.threshold) {
+    // The dealers must be distinct current holders, exactly as many as the threshold requires.
+    let dealers_are_holders = distinct_dealers.len() == dealers.len()
+        && distinct_dealers.iter().all(|dealer| custody.holders.contains(**dealer));
+    if !dealers_are_holders || dealers.len() != usize::from(custody.holders.threshold) {
         let cause = format!(
             "the CA's key is held by others now: {} of them deal it out",
-            held.holders.threshold
+            custody.holders.threshold
         );
         return Err(CommandError::Conflict(cause).into());
     }
 
+    // The new holders must be distinct masters from the master list.
     let master_list = super::master::held(tx)?;
-    let listed = holding.len() == holders.len()
-        && holding.iter().all(|holder| master_list.master(**holder).is_some());
-    if !listed || holders.is_empty() {
+    let holders_are_listed = distinct_holders.len() == holders.len()
+        && distinct_holders.iter().all(|holder| master_list.master(**holder).is_some());
+    if !holders_are_listed || holders.is_empty() {
         return Err(CommandError::Invalid(
             "the CA's key is held by masters of the master list only, each once".into(),
         )
         .into());
     }
 
-    // Holders leave by a master list, which a majority signs and the audit log shows, and not on
-    // the leader's word alone.
-    let stays = |holder: MasterId| {
+    // The new threshold must exceed half of the current holders that are still voters. The leader
+    // alone thus cannot sideline holders. That takes a new master list, which a majority signs and
+    // the audit log shows.
+    let is_voter = |holder: MasterId| {
         master_list.master(holder).is_some_and(|record| record.role == Role::Voter)
     };
-    let staying = held.holders.shares.iter().filter(|(holder, _)| stays(*holder)).count();
-    if usize::from(*threshold) <= staying / 2 {
+    let voting_holders =
+        custody.holders.shares.iter().filter(|(holder, _)| is_voter(*holder)).count();
+    if usize::from(*threshold) <= voting_holders / 2 {
         let cause = format!(
             "{threshold} masters would sign with the CA's key while the master list lists \
-             {staying} of its holders as voters: remove or demote masters first"
+             {voting_holders} of its holders as voters: remove or demote masters first"
         );
         return Err(CommandError::Conflict(cause).into());
     }
 
-    if *number != held.next_number() {
+    if *number != custody.next_number() {
         let cause = format!(
             "the next sharing of the CA's key has the number {}, not {number}",
-            held.next_number()
+            custody.next_number()
         );
         return Err(CommandError::Conflict(cause).into());
     }
 
-    for (at, dealer) in dealers.iter().enumerate() {
+    // Each dealer must have committed to dealing its own share.
+    for (position, dealer) in dealers.iter().enumerate() {
         if !commitments
-            .get(at)
-            .is_some_and(|commitment| commitment.fits_share(*dealer, &held.holders, &sharing))
+            .get(position)
+            .is_some_and(|commitment| commitment.fits_share(*dealer, &custody.holders, &sharing))
         {
             let cause =
                 format!("the sharing has no commitment that fits the share of the dealer {dealer}");
@@ -195,13 +229,15 @@ fn share(
     }
 
     let commitments = commitments[..dealers.len()].to_vec();
-    meta::put_ca_custody(&mut tx.over, &Custody { sharing: Some(sharing), commitments, ..held });
+    meta::put_ca_custody(&mut tx.over, &Custody { sharing: Some(sharing), commitments, ..custody });
     Ok(Reply::Done)
 }
 
+/// Records a master's report that a dealer sent it a wrong part of the CA's key. Fails with
+/// `Conflict` if the accused dealer holds no share.
 fn accuse(tx: &mut Tx<'_>, accusation: Accusation) -> Result<Reply, Stop> {
-    let mut held = ca_custody(tx)?;
-    if !held.holders.contains(accusation.dealer) {
+    let mut custody = ca_custody(tx)?;
+    if !custody.holders.contains(accusation.dealer) {
         let cause = format!(
             "master {} holds no share of the CA's key, so it has not dealt",
             accusation.dealer
@@ -209,18 +245,22 @@ fn accuse(tx: &mut Tx<'_>, accusation: Accusation) -> Result<Reply, Stop> {
         return Err(CommandError::Conflict(cause).into());
     }
 
-    // One report for each holder bounds the row.
-    held.accusations.retain(|earlier| {
-        earlier.dealer != accusation.dealer && held.holders.contains(earlier.dealer)
+    // Keep only the latest report per current holder, so that the row stays bounded.
+    custody.accusations.retain(|earlier| {
+        earlier.dealer != accusation.dealer && custody.holders.contains(earlier.dealer)
     });
-    held.accusations.push(accusation);
-    meta::put_ca_custody(&mut tx.over, &held);
+    custody.accusations.push(accusation);
+    meta::put_ca_custody(&mut tx.over, &custody);
     Ok(Reply::Done)
 }
 
+/// Completes the sharing of the CA's key that is in progress, and records `holders` as its new
+/// holders.
+///
+/// Fails if that sharing is no longer in progress, or if the shares do not match the sharing.
 fn shared(tx: &mut Tx<'_>, holders: &Holders) -> Result<Reply, Stop> {
-    let held = ca_custody(tx)?;
-    let Some(sharing) = held.sharing.filter(|sharing| sharing.number == holders.number) else {
+    let custody = ca_custody(tx)?;
+    let Some(sharing) = custody.sharing.filter(|sharing| sharing.number == holders.number) else {
         let cause = format!(
             "the sharing {} of the CA's key is over, or was replaced by another one",
             holders.number
@@ -228,20 +268,26 @@ fn shared(tx: &mut Tx<'_>, holders: &Holders) -> Result<Reply, Stop> {
         return Err(CommandError::Conflict(cause).into());
     };
 
+    // The holders must be distinct and planned for this sharing. Their shares must combine to the
+    // CA's key and match the dealers' commitments.
     let ids: BTreeSet<_> = holders.shares.iter().map(|(holder, _)| *holder).collect();
-    let fit = ids.len() == holders.shares.len()
+    let holders_are_planned = ids.len() == holders.shares.len()
         && ids.iter().all(|holder| sharing.holders.contains(holder));
     let ca = tx.index.ca.as_ref().map(|ca| ca.public_key);
-    let made_up = ca.is_some_and(|ca| holders.fit(&ca).is_ok());
+    let combine_to_ca = ca.is_some_and(|ca| holders.fit(&ca).is_ok());
 
-    let as_committed = || {
+    let match_commitments = || {
         holders
             .shares
             .iter()
-            .all(|(holder, public)| public_share(&held.commitments, *holder) == Ok(*public))
+            .all(|(holder, public)| public_share(&custody.commitments, *holder) == Ok(*public))
     };
 
-    if !fit || holders.threshold != sharing.threshold || !made_up || !as_committed() {
+    if !holders_are_planned
+        || holders.threshold != sharing.threshold
+        || !combine_to_ca
+        || !match_commitments()
+    {
         return Err(CommandError::Invalid(
             "these are not the shares of the CA's key that were to be dealt".into(),
         )
@@ -250,24 +296,26 @@ fn shared(tx: &mut Tx<'_>, holders: &Holders) -> Result<Reply, Stop> {
 
     meta::put_ca_custody(
         &mut tx.over,
-        &Custody { accusations: held.accusations, ..Custody::of(holders.clone()) },
+        &Custody { accusations: custody.accusations, ..Custody::of(holders.clone()) },
     );
     Ok(Reply::Done)
 }
 
-/// A master has left: the secret that it knows is to go, and so is one that it may have been
-/// handed.
+/// Requests a rotation of the state secret because a master was removed. Also discards the next
+/// secret, which that master may already have received.
+///
+/// Fails if the row of secrets cannot be read.
 pub(super) fn want_anew(tx: &mut Tx<'_>) -> Result<(), Stop> {
-    let held = meta::secrets(&tx.over)?;
+    let secrets = meta::secrets(&tx.over)?;
     meta::put_secrets(
         &mut tx.over,
-        meta::SecretsRow { wanted: held.wanted.max(held.epoch) + 1, drawn: None, ..held },
+        meta::SecretsRow { wanted: secrets.wanted.max(secrets.epoch) + 1, drawn: None, ..secrets },
     );
     Ok(())
 }
 
-/// The secrets of join tokens are derived from the state secret: a master that left could work out
-/// those that are still good.
+/// Deletes all join tokens. Their secrets are derived from the state secret, so a removed master
+/// could compute those that are still valid.
 fn end_tokens(tx: &mut Tx<'_>) -> Result<(), Stop> {
     for (secret_hash, expires) in master::all_tokens(&tx.over)? {
         super::master::forget_token(tx, expires, &secret_hash);

@@ -1,9 +1,12 @@
-//! Replicated settings.
+//! Changes the cluster-wide settings, which are part of the replicated state.
 
 use super::{Stop, Tx};
 use crate::command::{CommandError, Effect, Reply, SettingsCommand};
 use crate::table::meta;
 
+/// Sets one cluster-wide setting, and emits an effect if its value changed.
+///
+/// Fails with `Invalid` if the setting is unknown or the value is not allowed.
 pub(super) fn apply(tx: &mut Tx<'_>, command: &SettingsCommand) -> Result<Reply, Stop> {
     let SettingsCommand::Set { name, value } = command;
     let changed = tx

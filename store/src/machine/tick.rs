@@ -1,8 +1,9 @@
-//! What ends by itself: acceptance of jobs, retention of results, pending and denied keys, request
-//! ids, orphans, tokens.
+//! The tick command, which handles everything that expires: deadlines for accepting jobs, job
+//! results, pending and denied keys, request ids, orphaned returns and tokens.
 //!
-//! Only a tick ends anything, and each tick does a bounded piece of it: what is left over is still
-//! due at the next one.
+//! The leader proposes ticks, and nothing is expired except by a tick. The timers are rows in the
+//! timeline table. Each tick handles a bounded number of them, and the rest are still due at the
+//! next tick.
 
 use super::{
     REQUEST_KEPT, Stop, Tx, access, audit, batch, enrolment, job, key, master, orphan, retention,
@@ -18,42 +19,57 @@ use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
 
-/// Things of one kind that one tick ends: a few milliseconds of work at most.
+/// The default maximum number of timers of one kind that a tick handles. This takes a few
+/// milliseconds at most.
 const DUE_PER_TICK_MAX: usize = 512;
-/// Request ids that one tick forgets: as many as the jobs that one tick forgets, and as cheap.
+/// The maximum number of expired request ids that one tick deletes. This keeps up with the deletion
+/// of jobs, and is just as cheap.
 const REQUESTS_PER_TICK_MAX: usize = 4096;
-/// Turns and rests of batch jobs that one tick ends: each costs a row or two, and an effect.
+/// The maximum number of batch slot timeouts, and of slot cooldowns, that one tick handles. Each
+/// costs a row or two and an effect.
 const PLACES_PER_TICK_MAX: usize = 4096;
-/// Minions that one tick settles of jobs with which another command did not come to an end, beyond
-/// the last of its steps.
+/// The number of minions after which a tick starts no further deferred step of a job. The last step
+/// that it starts may take the total above this number.
 const STEPPED_PER_TICK_MAX: usize = 4096;
-/// Minions that one tick settles as expired, over all jobs: each costs a row and an effect.
+/// The maximum number of minions that one tick marks as expired, across all jobs. Each costs a row
+/// and an effect.
 const EXPIRED_PER_TICK_MAX: usize = 4096;
 
+/// Applies a tick: handles a bounded number of due timers of each kind, and then does periodic
+/// maintenance.
+///
+/// Fails only on a storage error.
 pub(super) fn tick(tx: &mut Tx<'_>) -> Result<Reply, Stop> {
-    let mut expired = 0;
-    let mut stepped = 0;
+    let mut expired_minions = 0;
+    let mut deferred_minions = 0;
     for kind in Due::ALL {
+        // Finished jobs are deleted in ranges instead of one timer at a time.
         if kind == Due::Retention {
             retention::forget(tx, kept(tx.index, kind))?;
             continue;
         }
 
-        let Some(end) = before(tx.time, kept(tx.index, kind)) else { continue };
+        let Some(cutoff) = before(tx.time, kept(tx.index, kind)) else { continue };
         for (time, subject) in
-            timeline::upto(&tx.over, &tx.over.horizons, kind, end, due_max(kind))?
+            timeline::upto(&tx.over, &tx.over.horizons, kind, cutoff, due_max(kind))?
         {
+            // A job's acceptance timer stays until all its late minions have been expired.
             if kind == Due::Acceptance {
-                expired +=
-                    expire(tx, time, &subject, EXPIRED_PER_TICK_MAX.saturating_sub(expired))?;
+                expired_minions += expire(
+                    tx,
+                    time,
+                    &subject,
+                    EXPIRED_PER_TICK_MAX.saturating_sub(expired_minions),
+                )?;
                 continue;
             }
 
+            // Deferred steps of jobs share one budget of minions.
             if kind == Due::More {
-                if stepped >= STEPPED_PER_TICK_MAX {
+                if deferred_minions >= STEPPED_PER_TICK_MAX {
                     break;
                 }
-                stepped += batch::owing(tx, &subject)?;
+                deferred_minions += batch::owing(tx, &subject)?;
             }
 
             timeline::delete(&mut tx.over, kind, time, &subject);
@@ -68,7 +84,8 @@ pub(super) fn tick(tx: &mut Tx<'_>) -> Result<Reply, Stop> {
     Ok(Reply::Done)
 }
 
-/// Finds out where the next look begins. What comes to stand before that says so itself.
+/// Records the time of the earliest timer of each kind, so that the next scan of the timeline can
+/// start there. Adding an earlier timer later moves that starting point back.
 fn look_ahead(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     for kind in Due::ALL {
         let first = timeline::first(&tx.over, &tx.over.horizons, kind, 1)?;
@@ -80,7 +97,7 @@ fn look_ahead(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// How many things of this kind one tick ends.
+/// Returns the maximum number of timers of this kind that one tick handles.
 fn due_max(kind: Due) -> usize {
     match kind {
         Due::Request => REQUESTS_PER_TICK_MAX,
@@ -98,7 +115,7 @@ fn due_max(kind: Due) -> usize {
     }
 }
 
-/// How long after its time in the timeline something of this kind is due.
+/// Returns the delay between a timer's time in the timeline and the time at which it is due.
 fn kept(index: &Index, kind: Due) -> Duration {
     let seconds = |seconds: u64| Duration::from_secs(seconds);
     match kind {
@@ -116,19 +133,21 @@ fn kept(index: &Index, kind: Due) -> Duration {
     }
 }
 
-/// `now` less `kept`; `None` if that is before all time.
-pub(super) fn before(now: LogicalTime, kept: Duration) -> Option<LogicalTime> {
-    let kept = u64::try_from(kept.as_micros()).ok()?;
-    now.unix_micros().checked_sub(kept).map(LogicalTime::from_unix_micros)
+/// Returns `now` minus `duration`, or `None` if that would be before the Unix epoch.
+pub(super) fn before(now: LogicalTime, duration: Duration) -> Option<LogicalTime> {
+    let duration = u64::try_from(duration.as_micros()).ok()?;
+    now.unix_micros().checked_sub(duration).map(LogicalTime::from_unix_micros)
 }
 
+/// Performs the action of one due timer, which the caller has already removed from the timeline.
 fn finish(tx: &mut Tx<'_>, kind: Due, time: LogicalTime, subject: &[u8]) -> Result<(), StoreError> {
     match kind {
         Due::PendingKey => key::expire_pending(tx, subject),
         Due::DeniedKey => key::expire_denied(tx, subject)?,
-        // What stands in the timeline is all there is of a session that ended.
+        // `tick` handles acceptance timers itself. A signed-out session has no data besides its
+        // timer.
         Due::Acceptance | Due::Session => {}
-        // Jobs are forgotten by the bucket, in `retention::forget`.
+        // `retention` deletes finished jobs in ranges.
         Due::Retention => {}
         Due::Request => table::request::delete(&mut tx.over, subject),
         Due::Orphan => orphan::forget(tx, time, subject)?,
@@ -143,7 +162,11 @@ fn finish(tx: &mut Tx<'_>, kind: Due, time: LogicalTime, subject: &[u8]) -> Resu
     Ok(())
 }
 
-/// Settles up to `budget` minions of a job that have not accepted it in time; returns how many.
+/// Marks up to `budget` minions as expired because they did not accept a job by its deadline,
+/// `expires`. Returns the number of minions marked.
+///
+/// `subject` is the jid, as stored in the timeline. The timer is deleted only when no late minion
+/// remains, so the next tick continues the work.
 fn expire(
     tx: &mut Tx<'_>,
     expires: LogicalTime,
@@ -156,14 +179,14 @@ fn expire(
         return Ok(0);
     };
 
-    let owing = &open.waiting | &open.held;
-    let late: Vec<u32> = owing.iter().take(budget).collect();
-    let all = late.len() as u64 == owing.len();
+    let not_accepted = &open.waiting | &open.held;
+    let late: Vec<u32> = not_accepted.iter().take(budget).collect();
+    let expires_all = late.len() as u64 == not_accepted.len();
     for ordinal in &late {
         job::settle(tx, jid, Ordinal(*ordinal), Progress::Expired)?;
     }
 
-    if all {
+    if expires_all {
         timeline::delete(&mut tx.over, Due::Acceptance, expires, subject);
     }
 
@@ -171,19 +194,22 @@ fn expire(
     Ok(late.len())
 }
 
+/// Parses the subject of a timeline row as a jid. Fails if it is malformed.
 pub(super) fn jid(subject: &[u8]) -> Result<JobId, StoreError> {
     table::job::parse_jid(subject)
 }
 
-/// When the next tick would end something; `None` if nothing ends by itself.
+/// Returns the earliest time at which a timer in the timeline is due, or `None` if there are no
+/// timers.
+///
+/// Fails if the timeline cannot be read.
 pub(crate) fn next_due(read: &impl Read, index: &Index) -> Result<Option<LogicalTime>, StoreError> {
     let mut next: Option<LogicalTime> = None;
     for kind in Due::ALL {
         for (time, _) in timeline::first(read, &index.horizons, kind, 1)? {
-            let due = match kind {
-                Due::Retention => retention::due(time, kept(index, kind)),
-                _ => time.plus(kept(index, kind)),
-            };
+            let delay = kept(index, kind);
+            let due =
+                if kind == Due::Retention { retention::due(time, delay) } else { time.plus(delay) };
             next = Some(next.map_or(due, |next| next.min(due)));
         }
     }

@@ -1,4 +1,4 @@
-//! What a snapshot is: where it stands, and its files with their digests.
+//! The manifest of a snapshot, which gives its log position and lists its files with their digests.
 
 use super::MANIFEST_BYTES_MAX;
 use crate::error::StoreError;
@@ -10,40 +10,41 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Most files of a snapshot: RocksDB keeps tables of 64 MiB, so this is a state of a quarter of a
-/// terabyte.
+/// The maximum number of files in a snapshot. RocksDB's table files have 64 MiB, so this allows for
+/// a quarter of a terabyte.
 const FILES_MAX: usize = 4096;
-/// Longest name of a file, in bytes.
+/// The maximum length of a file name in a snapshot, in bytes.
 const NAME_BYTES_MAX: usize = 64;
 
-/// What a snapshot is. Travels before its files.
+/// The description of a snapshot. It is sent to the receiving master before the snapshot's files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// Its name: the applied index and a digest of all the rest.
+    /// The snapshot's id, made of the applied index and a digest of all the other fields.
     pub id: String,
-    /// Index of the last entry in it.
+    /// The index of the last log entry that the snapshot includes.
     pub applied: u64,
-    /// Its position, as the caller of apply encoded it.
+    /// The Raft position of the last included entry, as the consensus layer encoded it.
     #[serde(with = "serde_bytes")]
     pub position: Option<Vec<u8>>,
-    /// The last membership in it, as the caller of apply encoded it.
+    /// The last included Raft membership, as the consensus layer encoded it.
     #[serde(with = "serde_bytes")]
     pub membership: Option<Vec<u8>>,
-    /// The chain hash at its position; absent below the feature level that brings it.
+    /// The chain hash of the replicated state at this position. Absent if the cluster's feature
+    /// level predates that hash.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "serde_bytes")]
     pub chain: Option<[u8; 32]>,
-    /// Its files, by name.
+    /// The snapshot's files, sorted by name.
     pub files: Vec<FileEntry>,
 }
 
-/// One file of a snapshot.
+/// The description of one file in a snapshot's manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileEntry {
-    /// Its name within the snapshot.
+    /// The file's name within the snapshot's directory.
     pub name: String,
-    /// Its length, in bytes.
+    /// The file's length, in bytes.
     pub len: u64,
-    /// BLAKE3 of its content.
+    /// The BLAKE3 hash of the file's content.
     #[serde(with = "serde_bytes")]
     pub digest: [u8; 32],
 }
@@ -53,21 +54,26 @@ impl Encoded for Manifest {
 }
 
 impl Manifest {
-    /// Describes files that are whole.
-    pub(crate) fn new(standing: Position, mut files: Vec<FileEntry>) -> Self {
+    /// Creates the manifest for a snapshot at `snapshot_position` that consists of `files`, and
+    /// derives its id.
+    pub(crate) fn new(snapshot_position: Position, mut files: Vec<FileEntry>) -> Self {
         files.sort_unstable_by(|a, b| a.name.cmp(&b.name));
-        let Position { applied, position, membership, chain } = standing;
+        let Position { applied, position, membership, chain } = snapshot_position;
         let mut manifest = Self { id: String::new(), applied, position, membership, chain, files };
         manifest.id = manifest.name();
         manifest
     }
 
-    /// Bytes with a checksum, for the disk and for the wire.
+    /// Encodes the manifest with a checksum, for storing it on disk or sending it to another
+    /// master.
     pub fn encode(&self) -> Vec<u8> {
         frame::seal(&saltern_wire::encode(self))
     }
 
-    /// The inverse of [`Manifest::encode`], checked as something that came from another machine.
+    /// Decodes the output of [`Manifest::encode`], and validates it as untrusted input.
+    ///
+    /// Fails with [`StoreError::Newer`] if a newer build wrote the manifest, and with
+    /// [`StoreError::Snapshot`] if it is too large, damaged or invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
         let refuse = |cause: String| StoreError::Snapshot { id: String::new(), cause };
         if bytes.len() > MANIFEST_BYTES_MAX {
@@ -88,13 +94,13 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Length of all files together, in bytes.
+    /// Returns the total length of the snapshot's files, in bytes.
     pub fn bytes(&self) -> u64 {
         self.files.iter().fold(0, |sum, file| sum.saturating_add(file.len))
     }
 
-    /// Refuses names that could lead out of the directory, and an id that does not follow from the
-    /// rest.
+    /// Checks that the manifest's id matches its content, that the number of files is in range, and
+    /// that the file names are unique and cannot escape the snapshot's directory.
     fn check(&self) -> Result<(), StoreError> {
         let refuse =
             |cause: String| StoreError::Snapshot { id: self.id.chars().take(80).collect(), cause };
@@ -109,13 +115,15 @@ impl Manifest {
             )));
         }
 
-        let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+        // The names come from another master and will be used in paths.
+        let is_allowed =
+            |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
         for file in &self.files {
             let name = &file.name;
             if name.is_empty()
                 || name.len() > NAME_BYTES_MAX
                 || name.starts_with('.')
-                || !name.bytes().all(plain)
+                || !name.bytes().all(is_allowed)
             {
                 return Err(refuse(format!("{name:?} is no name for one of its files")));
             }
@@ -129,6 +137,7 @@ impl Manifest {
         Ok(())
     }
 
+    /// Computes the snapshot's id from all other fields of the manifest.
     fn name(&self) -> String {
         let unnamed = Self { id: String::new(), ..self.clone() };
         let digest = blake3::hash(&saltern_wire::encode(&unnamed)).to_hex();
@@ -136,12 +145,17 @@ impl Manifest {
     }
 }
 
-/// Reads a manifest of ours.
+/// Reads a manifest from this master's own disk.
+///
+/// Fails with [`StoreError::Corrupt`] if the manifest is invalid. Also fails if it is unreadable or
+/// a newer build wrote it.
 pub(super) fn load(engine: &dyn Engine, path: &Path) -> Result<Manifest, StoreError> {
     let bytes = engine.read_file(path, 0, MANIFEST_BYTES_MAX + 1)?;
-    Manifest::decode(&bytes).map_err(|error| match error {
-        StoreError::Newer(newer) => newer.into(),
-        other => StoreError::corrupt(format!("the file {}", path.display()), other),
+    Manifest::decode(&bytes).map_err(|error| {
+        if let StoreError::Newer(newer) = error {
+            return newer.into();
+        }
+        StoreError::corrupt(format!("the file {}", path.display()), error)
     })
 }
 
@@ -151,9 +165,9 @@ mod tests {
 
     fn manifest(name: &str) -> Manifest {
         let file = FileEntry { name: name.into(), len: 3, digest: [7; 32] };
-        let standing =
+        let snapshot_position =
             Position { applied: 42, position: Some(vec![1]), membership: None, chain: None };
-        Manifest::new(standing, vec![file])
+        Manifest::new(snapshot_position, vec![file])
     }
 
     #[test]
@@ -188,27 +202,27 @@ mod tests {
         let refused = Manifest::decode(&renamed.encode()).expect_err("renamed").to_string();
         assert!(refused.contains("its id does not follow from what it describes"), "{refused}");
 
-        let mut bent = manifest("CURRENT").encode();
-        bent[20] ^= 1;
-        assert!(Manifest::decode(&bent).is_err());
+        let mut corrupted = manifest("CURRENT").encode();
+        corrupted[20] ^= 1;
+        assert!(Manifest::decode(&corrupted).is_err());
     }
 
     #[test]
     fn a_description_of_nothing_or_of_too_much_is_refused() {
         let one = manifest("CURRENT");
-        let with = |files: Vec<FileEntry>| {
+        let encode_with_files = |files: Vec<FileEntry>| {
             let made = Manifest { files, ..one.clone() };
             Manifest { id: made.name(), ..made }.encode()
         };
 
-        let twice = with([one.files.clone(), one.files.clone()].concat());
-        for (bytes, words) in [
-            (with(Vec::new()), "it has 0 files, it must have 1 to"),
-            (twice, "it names a file twice"),
+        let duplicated = encode_with_files([one.files.clone(), one.files.clone()].concat());
+        for (bytes, expected_message) in [
+            (encode_with_files(Vec::new()), "it has 0 files, it must have 1 to"),
+            (duplicated, "it names a file twice"),
             (vec![0; MANIFEST_BYTES_MAX + 1], "its manifest has "),
         ] {
-            let refused = Manifest::decode(&bytes).expect_err(words).to_string();
-            assert!(refused.contains(words), "{refused}");
+            let refused = Manifest::decode(&bytes).expect_err(expected_message).to_string();
+            assert!(refused.contains(expected_message), "{refused}");
         }
     }
 }

@@ -1,19 +1,20 @@
-//! Snapshots: checkpoints of the state with a description, streamed file by file, installed by an
-//! atomic switch.
+//! Raft snapshots. A snapshot is a checkpoint of the tables plus a *manifest* that lists its files.
+//! It is sent to other masters file by file, and installed there with an atomic switch.
 //!
 //! ```text
-//!   <dir>/making/              a checkpoint being made                    removed at open
-//!   <dir>/<id>/ <id>.manifest  a whole, durable snapshot                  the newest two are kept
-//!   <dir>/recv-<id>/ recv-<id>.manifest   one on its way in               kept at open: receiving resumes there
+//!   <dir>/making/                         a checkpoint in progress   removed on open
+//!   <dir>/<id>/ <id>.manifest             a complete snapshot        the newest two are retained
+//!   <dir>/recv-<id>/ recv-<id>.manifest   a partial download         retained on open, to resume
 //! ```
 //!
-//! **Invariants.** A manifest without `recv-` exists only if every file it names was whole and
-//! durable before. The id follows from what is inside (position and digests), so that equal ids
-//! mean equal bytes, on any master. Names that come from another master are checked before they are
-//! used as names of files.
+//! # Invariants
 //!
-//! **It refuses** a manifest with more files, longer names or other characters than a checkpoint of
-//! ours has.
+//! - A manifest without the prefix `recv-` is written only after all its files are complete and
+//!   durable.
+//! - A snapshot's id is derived from its position and its files' digests. Equal ids therefore mean
+//!   equal bytes, on any master.
+//! - File names from another master are validated before they are used. A manifest is rejected if
+//!   it has more files, longer names or other characters than a real checkpoint would.
 
 mod manifest;
 mod receive;
@@ -33,59 +34,62 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Where a checkpoint is made before it has its id.
+/// The directory in which a checkpoint is created before its snapshot id is known.
 const MAKING: &str = "making";
-/// Where the engine makes a checkpoint before it renames it to [`MAKING`]. It is the engine's while
-/// one is being made.
+/// The temporary directory that the storage engine fills and then renames to [`STAGING_DIR`]. It
+/// must be left alone while a checkpoint is being created.
 const MAKING_UNDER_WAY: &str = "making.tmp";
-/// Beside the directory of snapshots: what backups are read from. Removed when the data directory
-/// is opened.
+/// The directory for the checkpoints that backups are read from. It is next to the snapshot
+/// directory, and is removed when the data directory is opened.
 const EXPORTS: &str = "exports";
-/// Snapshots kept: the current one, and the one before it, because a slow receiver may still be
-/// reading that.
+/// The number of snapshots to retain. The previous snapshot is retained along with the current one,
+/// because a slow follower may still be downloading it.
 const KEPT: usize = 2;
-/// What names of unfinished receptions begin with.
+/// The name prefix of a partially received snapshot's directory and manifest.
 const RECEIVING: &str = "recv-";
-/// What names of manifests end with.
+/// The file name suffix of a snapshot's manifest.
 const MANIFEST: &str = ".manifest";
-/// Longest manifest, in bytes: 4096 files at some 100 bytes each.
+/// The maximum size of a manifest, in bytes. This allows for 4096 files at about 100 bytes each.
 const MANIFEST_BYTES_MAX: usize = 1024 * 1024;
-/// Piece in which files are read to be digested, in bytes.
+/// The chunk size for reading a file to compute its digest, in bytes.
 const READ_BYTES: usize = 1024 * 1024;
 
-/// A whole, durable snapshot in its directory.
+/// A complete snapshot that is stored durably on this master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
-    /// What it is.
+    /// The snapshot's id, log position and list of files.
     pub manifest: Manifest,
 }
 
-/// The directory of snapshots. Clones share it.
+/// A handle to this master's directory of snapshots. Clones share the same state.
 #[derive(Clone)]
 pub struct Snapshots {
     shared: Arc<Shared>,
 }
 
+/// The state that all clones of [`Snapshots`] share.
 struct Shared {
     engine: Arc<dyn Engine>,
     dir: PathBuf,
-    /// Newest first, at most [`KEPT`] and those that are held.
+    /// The retained snapshots, newest first. These are the newest [`SNAPSHOTS_RETAINED`] and any
+    /// that are pinned.
     kept: Mutex<Vec<Snapshot>>,
-    /// Held while a snapshot is made: there is one directory for it.
+    /// A lock that is held while a snapshot is created, because there is only one staging
+    /// directory.
     making: Mutex<()>,
-    /// Held from the moment a directory gets its id until it is among those kept, and while
-    /// directories that are not kept are removed.
+    /// A lock that keeps cleanup from deleting a new snapshot. It is held during cleanup, and from
+    /// the renaming of a snapshot's directory until that snapshot is listed as retained.
     naming: Mutex<()>,
-    /// Held while a piece is added to a file.
+    /// A lock that is held while a received chunk is appended to a file.
     pub(super) writing: Mutex<()>,
-    /// Snapshots that are being read, with the number of readers.
+    /// The number of readers that have pinned each snapshot, by snapshot id.
     held: Mutex<BTreeMap<String, usize>>,
-    /// Exports so far: each has a directory of its own.
+    /// The number of exports started so far, which gives each export a unique directory name.
     exports: AtomicU64,
     health: StoreHealth,
 }
 
-/// Keeps a snapshot from being removed while it is read.
+/// A guard that prevents a snapshot from being deleted while it is being read.
 pub struct Held {
     shared: Arc<Shared>,
     id: String,
@@ -93,21 +97,24 @@ pub struct Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let mut held = self.shared.held.lock();
-        if let Some(readers) = held.get_mut(&self.id) {
+        let mut pins = self.shared.held.lock();
+        if let Some(readers) = pins.get_mut(&self.id) {
             *readers -= 1;
             if *readers == 0 {
-                held.remove(&self.id);
+                pins.remove(&self.id);
             }
         }
     }
 }
 
 impl Snapshots {
-    /// Opens (or makes) the directory, finds the newest whole snapshots in it and removes
-    /// everything that is neither one of them nor an unfinished reception. The newest one must be
-    /// whole: the log was purged because of it. What turns out to be corrupt, now or later, is
-    /// noted in `health`.
+    /// Opens the snapshot directory, creating it if necessary. Deletes everything in it except the
+    /// newest complete snapshots and partially received ones. Any corruption that is found, now or
+    /// later, is recorded in `health`.
+    ///
+    /// Fails with [`StoreError::Corrupt`] if a manifest is damaged or the newest snapshot is
+    /// incomplete. That snapshot is needed because the log entries that it covers may have been
+    /// purged. Also fails on an I/O error.
     pub fn open(
         engine: Arc<dyn Engine>,
         dir: &Path,
@@ -117,12 +124,15 @@ impl Snapshots {
         health.noted(opened)
     }
 
+    /// Does the work of [`Snapshots::open`], except for recording a failure in `health`.
     fn open_whole(
         engine: Arc<dyn Engine>,
         dir: &Path,
         health: StoreHealth,
     ) -> Result<Self, StoreError> {
         engine.make_dir(dir)?;
+
+        // Load all manifests, newest first.
         let mut found = Vec::new();
         for name in engine.list(dir)? {
             let Some(id) = id_of(&name) else { continue };
@@ -145,6 +155,7 @@ impl Snapshots {
         let snapshots = Self { shared: Arc::new(shared) };
         snapshots.engine().remove(&dir.with_file_name(EXPORTS))?;
 
+        // The newest snapshot must be complete. An incomplete older one is simply dropped.
         for (age, snapshot) in found.into_iter().take(KEPT).enumerate() {
             match snapshots.check_lengths(&snapshot.manifest) {
                 Ok(()) => snapshots.shared.kept.lock().push(snapshot),
@@ -153,71 +164,87 @@ impl Snapshots {
             }
         }
 
-        for left in [MAKING, MAKING_UNDER_WAY] {
-            snapshots.engine().remove(&snapshots.path(left))?;
+        // Remove what an interrupted run has left behind.
+        for leftover in [MAKING, MAKING_UNDER_WAY] {
+            snapshots.engine().remove(&snapshots.path(leftover))?;
         }
 
         snapshots.tidy(None)?;
         Ok(snapshots)
     }
 
-    /// Makes a snapshot of `state` as it is now; it is the current one unless a newer one came.
-    /// Reads and decodes every row of the checkpoint before it digests the files, so that a digest
-    /// never vouches for a bit that has flipped on the disk: seconds for a large state. If the
-    /// current one stands at the same entry already, that is the answer.
-    pub fn create(&self, state: &Tables) -> Result<Snapshot, StoreError> {
-        let _alone = self.shared.making.lock();
+    /// Creates a snapshot of `tables`, which becomes the current snapshot unless a newer one has
+    /// been received meanwhile. If the current snapshot is already at the same log position,
+    /// returns that.
+    ///
+    /// Every row is read and decoded before the files are hashed, so that a digest never vouches
+    /// for data that was already corrupt. This takes seconds for large tables.
+    ///
+    /// Fails on an I/O error, or with [`StoreError::Corrupt`] if the tables are damaged.
+    pub fn create(&self, tables: &Tables) -> Result<Snapshot, StoreError> {
+        let _create_guard = self.shared.making.lock();
         if let Some(current) = self.current()
-            && current.manifest.position == state.position()
+            && current.manifest.position == tables.position()
         {
             return Ok(current);
         }
 
-        let making = self.path(MAKING);
-        self.engine().remove(&making)?;
-        state.checkpoint(&making)?;
-        let verified = self.engine().open_read_only(&making, Kind::State).and_then(|kv| {
+        // Take a checkpoint and verify all its rows.
+        let staging_dir = self.path(MAKING);
+        self.engine().remove(&staging_dir)?;
+        tables.checkpoint(&staging_dir)?;
+        let verified = self.engine().open_read_only(&staging_dir, Kind::State).and_then(|kv| {
             tables::verify(kv.as_ref())?;
             tables::standing_of(&kv)
         });
-        let standing = self.shared.health.noted(verified)?;
+        let snapshot_position = self.shared.health.noted(verified)?;
+
+        // Describe each file by its length and digest.
         let mut files = Vec::new();
-        for name in self.engine().list(&making)? {
-            let (len, digest) = digest(self.engine(), &making.join(&name))?;
+        for name in self.engine().list(&staging_dir)? {
+            let (len, digest) = digest(self.engine(), &staging_dir.join(&name))?;
             files.push(FileEntry { name, len, digest });
         }
 
-        let manifest = Manifest::new(standing, files);
-        self.adopt(&making, manifest)
+        let manifest = Manifest::new(snapshot_position, files);
+        self.adopt(&staging_dir, manifest)
     }
 
-    /// The state as it is now, to be read row by row while entries are applied.
-    pub fn export(&self, state: &Tables) -> Result<Export, StoreError> {
+    /// Starts an export of `tables` for a backup. The export is a point-in-time copy that can be
+    /// read row by row while further log entries are applied.
+    ///
+    /// Fails if the copy cannot be created or opened.
+    pub fn export(&self, tables: &Tables) -> Result<Export, StoreError> {
         let number = self.shared.exports.fetch_add(1, Ordering::Relaxed);
         let dir = self.shared.dir.with_file_name(EXPORTS).join(number.to_string());
-        Export::begin(Arc::clone(&self.shared.engine), state, &dir)
+        Export::begin(Arc::clone(&self.shared.engine), tables, &dir)
     }
 
-    /// The newest whole snapshot.
+    /// Returns the newest complete snapshot, or `None` if there is none yet.
     pub fn current(&self) -> Option<Snapshot> {
         self.shared.kept.lock().first().cloned()
     }
 
-    /// What the snapshots that are kept have together, in bytes. Files that two of them, or one and
-    /// the state, share count each time.
+    /// Returns the total size of the retained snapshots, in bytes. A file is counted for every
+    /// snapshot that has it, even if it is a hard link shared with another snapshot or the live
+    /// tables.
     pub fn bytes(&self) -> u64 {
         self.shared.kept.lock().iter().map(|kept| kept.manifest.bytes()).sum()
     }
 
-    /// Keeps the snapshot `id`, if it is still there, however many newer ones are made, until what
-    /// this returns is dropped.
+    /// Pins the snapshot `id`, so that newer snapshots do not cause its deletion until the returned
+    /// guard is dropped. Has no effect if the snapshot is already gone.
     pub fn hold(&self, id: &str) -> Held {
         *self.shared.held.lock().entry(id.to_owned()).or_default() += 1;
         Held { shared: Arc::clone(&self.shared), id: id.to_owned() }
     }
 
-    /// Up to `len` bytes of a file of snapshot `id` from `offset` on; fewer only at its end. An
-    /// error if that snapshot is gone by now: the receiver begins with the current one.
+    /// Reads `len` bytes from `file` of the snapshot `id`, starting at `offset`. Returns fewer only
+    /// at the end of the file.
+    ///
+    /// Fails with [`StoreError::Snapshot`] if the snapshot has no such file or has been deleted. In
+    /// the latter case, the receiver should start over with the current snapshot. Also fails if the
+    /// file is corrupt or unreadable.
     pub fn read_chunk(
         &self,
         id: &str,
@@ -225,32 +252,39 @@ impl Snapshots {
         offset: u64,
         len: usize,
     ) -> Result<Vec<u8>, StoreError> {
-        let kept = self.shared.kept.lock().iter().find(|kept| kept.manifest.id == id).cloned();
+        let snapshot =
+            self.shared.kept.lock().iter().find(|snapshot| snapshot.manifest.id == id).cloned();
         let refuse = |cause: String| StoreError::Snapshot { id: id.into(), cause };
 
-        let kept = kept.ok_or_else(|| refuse("it is gone, a newer one took its place".into()))?;
-        let entry = kept.manifest.files.iter().find(|entry| entry.name == file);
+        let snapshot =
+            snapshot.ok_or_else(|| refuse("it is gone, a newer one took its place".into()))?;
+        let entry = snapshot.manifest.files.iter().find(|entry| entry.name == file);
         let entry = entry.ok_or_else(|| refuse(format!("it has no file {file:?}")))?;
         if offset == 0 {
-            // Once per file and receiver: what has gone bad since it was made must not travel. The
-            // receiver would refuse it, and ask again.
+            // Verify the file once per receiver, so that a file that has become corrupt is not
+            // sent. The receiver would reject it and request it again.
             let checked = check_file(self.engine(), &self.path(id), id, entry);
             self.shared.health.noted(checked)?;
         }
         self.engine().read_file(&self.path(id).join(file), offset, len)
     }
 
-    /// Begins to receive the snapshot that `manifest` describes, or goes on where an earlier
-    /// reception of the same one stopped. Receptions of other snapshots are given up.
+    /// Starts receiving the snapshot that `manifest` describes, or resumes an earlier transfer of
+    /// it. Partial transfers of other snapshots are deleted.
+    ///
+    /// Fails if the manifest is invalid, or on an I/O error.
     pub fn receive(&self, manifest: Manifest) -> Result<Receiving, StoreError> {
         Receiving::begin(self.clone(), manifest)
     }
 
-    /// Replaces the whole state by `snapshot`, which must still be kept. A crash at any point
-    /// leaves the old state or the new one. Nothing may be applied meanwhile.
-    pub fn install(&self, state: &Tables, snapshot: &Snapshot) -> Result<(), StoreError> {
+    /// Replaces all data in `tables` with the content of `snapshot`. A crash at any point leaves
+    /// either the old or the new data. No log entries may be applied meanwhile.
+    ///
+    /// Fails with [`StoreError::Snapshot`] if the snapshot is no longer retained. Also fails if the
+    /// snapshot cannot be copied or opened.
+    pub fn install(&self, tables: &Tables, snapshot: &Snapshot) -> Result<(), StoreError> {
         let Manifest { id, applied, position, membership, chain, .. } = &snapshot.manifest;
-        let _held = self.hold(id);
+        let _pin = self.hold(id);
 
         if !self.shared.kept.lock().contains(snapshot) {
             return Err(StoreError::Snapshot {
@@ -261,68 +295,76 @@ impl Snapshots {
 
         let position = position.clone();
         let membership = membership.clone();
-        let standing = Position { applied: *applied, position, membership, chain: *chain };
-        state.install(&self.path(id), &standing)
+        let snapshot_position = Position { applied: *applied, position, membership, chain: *chain };
+        tables.install(&self.path(id), &snapshot_position)
     }
 
-    /// Gives a finished directory its name and its manifest, puts it among the kept snapshots and
-    /// removes older ones.
+    /// Turns `dir`, which holds all the files of `manifest`, into a retained snapshot. Renames the
+    /// directory to the snapshot's id, writes the manifest, and deletes older snapshots.
     fn adopt(&self, dir: &Path, manifest: Manifest) -> Result<Snapshot, StoreError> {
-        let naming = self.shared.naming.lock();
-        let home = self.path(&manifest.id);
+        let rename_guard = self.shared.naming.lock();
+        let snapshot_dir = self.path(&manifest.id);
 
-        // A leader sends a snapshot again if the answer was lost. The first copy may be in use, and
-        // its manifest must never be without files.
-        let is_kept = self.shared.kept.lock().iter().any(|kept| kept.manifest == manifest);
-        if is_kept
+        // A leader sends a snapshot again if the response was lost. Keep the first copy if it is
+        // intact, because it may be in use and its manifest must never be without files.
+        let is_retained =
+            self.shared.kept.lock().iter().any(|retained| retained.manifest == manifest);
+        if is_retained
             && manifest
                 .files
                 .iter()
-                .all(|entry| check_file(self.engine(), &home, &manifest.id, entry).is_ok())
+                .all(|entry| check_file(self.engine(), &snapshot_dir, &manifest.id, entry).is_ok())
         {
             self.engine().remove(dir)?;
             return Ok(Snapshot { manifest });
         }
 
-        self.engine().remove(&home)?;
+        // Move the files into place before writing the manifest, which marks the snapshot as
+        // complete.
+        self.engine().remove(&snapshot_dir)?;
         fault_point!("snapshot.rename.before", cause => {
-            return Err(StoreError::Engine { doing: "naming a snapshot", path: home, cause });
+            return Err(StoreError::Engine { doing: "naming a snapshot", path: snapshot_dir, cause });
         });
-        self.engine().rename(dir, &home)?;
+        self.engine().rename(dir, &snapshot_dir)?;
         fault_point!("snapshot.rename.after");
         let bytes = manifest.encode();
         self.engine().replace_file(&self.path(&format!("{}{MANIFEST}", manifest.id)), &bytes)?;
-        let snapshot = Snapshot { manifest };
-        let mut kept = self.shared.kept.lock();
-        kept.retain(|older| older.manifest.id != snapshot.manifest.id);
 
-        // This master's own snapshot may be finished after a newer one has come from the leader.
-        let place =
-            kept.partition_point(|newer| newer.manifest.applied > snapshot.manifest.applied);
-        kept.insert(place, snapshot.clone());
+        let snapshot = Snapshot { manifest };
+        let mut retained = self.shared.kept.lock();
+        retained.retain(|older| older.manifest.id != snapshot.manifest.id);
+
+        // Insert by log position, because this master may finish its own snapshot after receiving a
+        // newer one from the leader.
+        let position =
+            retained.partition_point(|newer| newer.manifest.applied > snapshot.manifest.applied);
+        retained.insert(position, snapshot.clone());
+
+        // Retain the newest snapshots and any that are pinned.
         let mut age = 0;
-        kept.retain(|snapshot| {
+        retained.retain(|snapshot| {
             age += 1;
             age <= KEPT || self.shared.held.lock().contains_key(&snapshot.manifest.id)
         });
-        drop((kept, naming));
+        drop((retained, rename_guard));
         self.tidy(None)?;
         Ok(snapshot)
     }
 
-    /// Removes everything but the snapshots that are kept, the one being made and unfinished
-    /// receptions; of those only `receiving`, if it is given.
+    /// Deletes everything in the snapshot directory except the retained snapshots, the staging
+    /// directories and partial transfers. If `receiving` is given, only the partial transfer with
+    /// that id is retained.
     fn tidy(&self, receiving: Option<&str>) -> Result<(), StoreError> {
-        let _naming = self.shared.naming.lock();
-        let kept: Vec<String> =
-            self.shared.kept.lock().iter().map(|kept| kept.manifest.id.clone()).collect();
+        let _rename_guard = self.shared.naming.lock();
+        let retained: Vec<String> =
+            self.shared.kept.lock().iter().map(|retained| retained.manifest.id.clone()).collect();
         for name in self.engine().list(&self.shared.dir)? {
             let id = name.strip_suffix(MANIFEST).unwrap_or(&name);
             let keep = match id.strip_prefix(RECEIVING) {
                 Some(id) => receiving.is_none_or(|receiving| receiving == id),
                 None => {
                     [MAKING, MAKING_UNDER_WAY].contains(&name.as_str())
-                        || kept.iter().any(|kept| kept == id)
+                        || retained.iter().any(|retained| retained == id)
                 }
             };
 
@@ -334,8 +376,10 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Every file must be there with its length; its content was digested before it was adopted,
-    /// and the engine checks its own blocks when it reads them.
+    /// Checks that every file of a snapshot exists and has the right length.
+    ///
+    /// The content is not read. It was hashed before the snapshot was stored, and the storage
+    /// engine verifies its own checksums on every read.
     fn check_lengths(&self, manifest: &Manifest) -> Result<(), StoreError> {
         for entry in &manifest.files {
             let len = self.engine().file_len(&self.path(&manifest.id).join(&entry.name))?;
@@ -359,12 +403,13 @@ impl Snapshots {
     }
 }
 
-/// The id of the snapshot whose manifest has this name; `None` for any other name.
+/// Returns the snapshot id in the manifest file name `name`. Returns `None` for any other file,
+/// including the manifest of a partial transfer.
 pub(crate) fn id_of(name: &str) -> Option<&str> {
     name.strip_suffix(MANIFEST).filter(|id| !id.starts_with(RECEIVING))
 }
 
-/// Reads the manifest `name` of the snapshot `id`.
+/// Reads the manifest file `name` in `dir`, and checks that it describes the snapshot `id`.
 fn load(engine: &dyn Engine, dir: &Path, id: &str, name: &str) -> Result<Manifest, StoreError> {
     let manifest = manifest::load(engine, &dir.join(name))?;
     if manifest.id != id {
@@ -374,8 +419,10 @@ fn load(engine: &dyn Engine, dir: &Path, id: &str, name: &str) -> Result<Manifes
     Ok(manifest)
 }
 
-/// Reads all of a snapshot and changes nothing: its manifest, if every file is what it was when it
-/// was made.
+/// Checks all files of the snapshot `id` in `dir` against their digests, without changing anything.
+/// `name` is the file name of the snapshot's manifest, which is returned.
+///
+/// Fails with [`StoreError::Corrupt`] if the manifest or a file is damaged, or on an I/O error.
 pub(crate) fn verify(
     engine: &dyn Engine,
     dir: &Path,
@@ -387,7 +434,8 @@ pub(crate) fn verify(
     Ok(manifest)
 }
 
-/// One file of a snapshot in `dir` must be what it was when the snapshot was made. Reads all of it.
+/// Checks that a file of the snapshot in `dir` has the length and digest given by `entry`. Reads
+/// the entire file.
 fn check_file(
     engine: &dyn Engine,
     dir: &Path,
@@ -407,7 +455,7 @@ fn check_file(
     Ok(())
 }
 
-/// Length and BLAKE3 of a file.
+/// Returns the length of a file in bytes, and its BLAKE3 hash.
 fn digest(engine: &dyn Engine, path: &Path) -> Result<(u64, [u8; 32]), StoreError> {
     let mut hasher = blake3::Hasher::new();
     let mut offset = 0;

@@ -1,43 +1,52 @@
-//! The receiving side: pieces come in order within each file, what is on the disk counts, and
-//! nothing becomes a snapshot before every digest fits.
+//! Receives a snapshot from another master.
+//!
+//! The chunks of each file arrive in order. Progress is measured by the file lengths on disk, so a
+//! transfer can resume after a restart. The files become a snapshot only after all their digests
+//! have been verified.
 
 use super::{MANIFEST, Manifest, RECEIVING, Snapshot, Snapshots, manifest};
 use crate::error::StoreError;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// A snapshot on its way in. Dropping it keeps what has come; [`Snapshots::receive`] goes on from
-/// there.
+/// A snapshot transfer in progress. Dropping it leaves the received data on disk, and
+/// [`Snapshots::receive`] resumes from there.
 pub struct Receiving {
     snapshots: Snapshots,
     manifest: Manifest,
     dir: PathBuf,
 }
 
-/// What is missing of one file: everything from `offset` on.
+/// The part of a snapshot's file that has not been received yet, from `offset` to the file's end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MissingPiece {
-    /// Which file.
+    /// The file's name within the snapshot.
     pub file: String,
-    /// How much of it is here, in bytes.
+    /// The number of bytes already received.
     pub offset: u64,
-    /// How much is missing, in bytes. Zero for an empty file that is not here yet.
+    /// The number of bytes missing. This is zero for an empty file that has not been created yet.
     pub len: u64,
 }
 
 impl Receiving {
+    /// Prepares the directory for receiving the snapshot of `manifest`, reusing any data that is
+    /// already on this master.
+    ///
+    /// Fails if the manifest is invalid, or on an I/O error.
     pub(super) fn begin(snapshots: Snapshots, manifest: Manifest) -> Result<Self, StoreError> {
-        // A manifest that did not come through `decode` gets the same checks.
+        // Encode and decode the manifest to validate it, in case the caller built it another way.
         let manifest = Manifest::decode(&manifest.encode())?;
         let name = format!("{RECEIVING}{}", manifest.id);
-        let described = snapshots.path(&format!("{name}{MANIFEST}"));
+        let manifest_path = snapshots.path(&format!("{name}{MANIFEST}"));
         let dir = snapshots.path(&name);
         let engine = snapshots.engine();
-        let known = engine.file_len(&described)?.is_some()
-            && manifest::load(engine, &described).is_ok_and(|known| known == manifest);
-        if !known {
+
+        // Resume an earlier transfer only if it had the same manifest.
+        let can_resume = engine.file_len(&manifest_path)?.is_some()
+            && manifest::load(engine, &manifest_path).is_ok_and(|stored| stored == manifest);
+        if !can_resume {
             engine.remove(&dir)?;
-            engine.replace_file(&described, &manifest.encode())?;
+            engine.replace_file(&manifest_path, &manifest.encode())?;
         }
 
         engine.make_dir(&dir)?;
@@ -46,18 +55,20 @@ impl Receiving {
         Ok(Self { snapshots, manifest, dir })
     }
 
-    /// What is received.
+    /// Returns the manifest of the snapshot that is being received.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }
 
-    /// What has not come yet, by file.
+    /// Returns the missing part of each file that is not complete yet.
+    ///
+    /// Fails if the length of a file cannot be read.
     pub fn missing(&self) -> Result<Vec<MissingPiece>, StoreError> {
         let mut missing = Vec::new();
         for entry in &self.manifest.files {
-            let here = self.snapshots.engine().file_len(&self.dir.join(&entry.name))?;
-            let offset = here.unwrap_or(0);
-            if here.is_none() || offset < entry.len {
+            let received_len = self.snapshots.engine().file_len(&self.dir.join(&entry.name))?;
+            let offset = received_len.unwrap_or(0);
+            if received_len.is_none() || offset < entry.len {
                 let len = entry.len.saturating_sub(offset);
                 missing.push(MissingPiece { file: entry.name.clone(), offset, len });
             }
@@ -65,16 +76,19 @@ impl Receiving {
         Ok(missing)
     }
 
-    /// Adds a piece to a file. It must begin where the file ends so far and not go beyond the
-    /// file's length; a piece that is here already is taken as done.
+    /// Appends a chunk to `file`. A chunk that was already received is ignored.
+    ///
+    /// Fails with [`StoreError::Snapshot`] if the manifest has no such file, if the chunk does not
+    /// start where the received data ends, or if it extends past the file's length. Also fails on
+    /// an I/O error.
     pub fn write_chunk(&self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
         let entry = self.manifest.files.iter().find(|entry| entry.name == file);
         let entry = entry.ok_or_else(|| self.refuse(format!("it has no file {file:?}")))?;
         let path = self.dir.join(&entry.name);
 
-        // A sender that gave up may have left a piece on its way while the next one sends it again.
-        let _alone = self.snapshots.shared.writing.lock();
-        let here = self.snapshots.engine().file_len(&path)?.unwrap_or(0);
+        // A chunk from a sender that gave up may arrive while the next sender sends the same chunk.
+        let _write_guard = self.snapshots.shared.writing.lock();
+        let received_len = self.snapshots.engine().file_len(&path)?.unwrap_or(0);
 
         let end = offset.saturating_add(bytes.len() as u64);
         if end > entry.len {
@@ -84,20 +98,22 @@ impl Receiving {
             )));
         }
 
-        if end <= here && !bytes.is_empty() {
+        if end <= received_len && !bytes.is_empty() {
             return Ok(());
         }
-        if offset != here {
-            return Err(
-                self.refuse(format!("a piece of {file} begins at {offset}, expected {here}"))
-            );
+        if offset != received_len {
+            return Err(self
+                .refuse(format!("a piece of {file} begins at {offset}, expected {received_len}")));
         }
 
         self.snapshots.engine().append_file(&path, bytes)
     }
 
-    /// Checks every digest, makes everything durable and the received snapshot the current one. A
-    /// file whose digest does not fit is removed, so that it is missing again.
+    /// Verifies all digests, syncs the files and stores them as a complete snapshot. It becomes the
+    /// current snapshot unless a newer one exists.
+    ///
+    /// Fails with [`StoreError::Snapshot`] if data is missing or a digest does not match. A file
+    /// with a wrong digest is deleted, so that it is received again. Also fails on an I/O error.
     pub fn finish(&self) -> Result<Snapshot, StoreError> {
         if let Some(piece) = self.missing()?.first() {
             return Err(self.refuse(format!("{} bytes of {} are missing", piece.len, piece.file)));
@@ -117,9 +133,10 @@ impl Receiving {
             engine.sync_file(&path)?;
         }
 
-        let described = self.snapshots.path(&format!("{RECEIVING}{}{MANIFEST}", self.manifest.id));
+        let manifest_path =
+            self.snapshots.path(&format!("{RECEIVING}{}{MANIFEST}", self.manifest.id));
         let snapshot = self.snapshots.adopt(&self.dir, self.manifest.clone())?;
-        self.snapshots.engine().remove(&described)?;
+        self.snapshots.engine().remove(&manifest_path)?;
         Ok(snapshot)
     }
 
@@ -128,37 +145,44 @@ impl Receiving {
     }
 }
 
-/// Takes over what `manifest` names and this machine has: pieces of other receptions, which are
-/// given up now, and files of snapshots that came before. A master makes its snapshots from tables
-/// that never change, so that a newer one shares most files with the one before it. Digests are
-/// checked in the end, whatever came from where.
+/// Fills `dir` with those files of `manifest` that this master already has, so that they need not
+/// be transferred. They come from retained snapshots and from abandoned partial transfers.
+///
+/// Table files are immutable, so consecutive snapshots share most of their files. Reused files are
+/// verified at the end of the transfer, like all others.
 fn salvage(snapshots: &Snapshots, manifest: &Manifest, dir: &Path) -> Result<(), StoreError> {
     let engine = snapshots.engine();
-    let mut lacking = BTreeMap::new();
+
+    // Index the files that are still needed by their content, because names may differ.
+    let mut needed = BTreeMap::new();
     for entry in &manifest.files {
         if engine.file_len(&dir.join(&entry.name))?.is_none() {
-            lacking.insert((entry.digest, entry.len), entry.name.as_str());
+            needed.insert((entry.digest, entry.len), entry.name.as_str());
         }
     }
 
-    let kept: Vec<Manifest> =
-        snapshots.shared.kept.lock().iter().map(|kept| kept.manifest.clone()).collect();
-    for other in kept {
-        let _held = snapshots.hold(&other.id);
+    // Copy matching files from the retained snapshots.
+    let retained: Vec<Manifest> =
+        snapshots.shared.kept.lock().iter().map(|retained| retained.manifest.clone()).collect();
+    for other in retained {
+        let _pin = snapshots.hold(&other.id);
         for entry in &other.files {
-            let same = (entry.digest, entry.len);
+            let content = (entry.digest, entry.len);
 
-            // One that has gone bad meanwhile would be refused in the end, and be found here again.
-            if !lacking.contains_key(&same)
+            // Skip a corrupt copy. It would be rejected at the end, and then be reused again on
+            // every retry.
+            if !needed.contains_key(&content)
                 || super::check_file(engine, &snapshots.path(&other.id), &other.id, entry).is_err()
             {
                 continue;
             }
-            let Some(wanted) = lacking.remove(&same) else { continue };
-            engine.clone_file(&snapshots.path(&other.id).join(&entry.name), &dir.join(wanted))?;
+            let Some(target_name) = needed.remove(&content) else { continue };
+            engine
+                .clone_file(&snapshots.path(&other.id).join(&entry.name), &dir.join(target_name))?;
         }
     }
 
+    // Move matching files, even incomplete ones, out of the other partial transfers.
     for name in engine.list(&snapshots.shared.dir)? {
         let Some(other) = name.strip_suffix(MANIFEST).filter(|id| id.starts_with(RECEIVING)) else {
             continue;
@@ -169,16 +193,16 @@ fn salvage(snapshots: &Snapshots, manifest: &Manifest, dir: &Path) -> Result<(),
             continue;
         }
 
-        // One that cannot be read has nothing that could be told apart.
-        let Ok(described) = manifest::load(engine, &snapshots.path(&name)) else { continue };
-        for entry in described.files {
+        // Without a readable manifest, the transfer's files cannot be identified.
+        let Ok(other_manifest) = manifest::load(engine, &snapshots.path(&name)) else { continue };
+        for entry in other_manifest.files {
             let path = from.join(&entry.name);
-            let same = (entry.digest, entry.len);
-            if lacking.contains_key(&same)
+            let content = (entry.digest, entry.len);
+            if needed.contains_key(&content)
                 && engine.file_len(&path)?.is_some()
-                && let Some(wanted) = lacking.remove(&same)
+                && let Some(target_name) = needed.remove(&content)
             {
-                engine.rename(&path, &dir.join(wanted))?;
+                engine.rename(&path, &dir.join(target_name))?;
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Tokens of the operators' API. They share a table with join tokens and are told apart by the
-//! length of their keys.
+//! The rows of API tokens. They share a table with join tokens, and are distinguished from those by
+//! the length of their keys.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, Span, Table};
@@ -10,13 +10,13 @@ use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
-/// What the keys begin with.
+/// The byte that follows the shard prefix in the key of an API token.
 const LETTER: u8 = b'a';
 
-/// Bytes of a key behind the shard: the letter and the id.
+/// The length of an API token's key without the shard prefix: the tag byte and the token's id.
 const SUBJECT_BYTES: usize = 9;
 
-/// A token, known by its id.
+/// A stored API token. The row's key contains the token's id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AccessRow {
     pub(crate) public_key: PublicKey,
@@ -35,20 +35,23 @@ fn key(id: TokenId) -> Key {
     super::key(&[&[LETTER], &id.0])
 }
 
-/// Whether a key of the table, behind its shard, is one of these.
+/// Returns whether `subject`, a key of the tokens table without its shard prefix, belongs to an API
+/// token.
 pub(crate) fn is_subject(subject: &[u8]) -> bool {
     subject.len() == SUBJECT_BYTES && subject.first() == Some(&LETTER)
 }
 
-pub(crate) fn put(over: &mut Overlay, id: TokenId, row: &AccessRow) {
-    over.put(Table::Tokens, key(id), saltern_wire::encode(row));
+pub(crate) fn put(overlay: &mut Overlay, id: TokenId, row: &AccessRow) {
+    overlay.put(Table::Tokens, key(id), saltern_wire::encode(row));
 }
 
-pub(crate) fn delete(over: &mut Overlay, id: TokenId) {
-    over.delete(Table::Tokens, key(id));
+pub(crate) fn delete(overlay: &mut Overlay, id: TokenId) {
+    overlay.delete(Table::Tokens, key(id));
 }
 
-/// Every token by its id.
+/// Returns all API tokens, ordered by id.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Vec<(TokenId, AccessRow)>, StoreError> {
     let rows = read.scan(
         Table::Tokens,
@@ -65,7 +68,9 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<(TokenId, AccessRow)>, StoreEr
     rows.map(parse).collect()
 }
 
-/// The id in a key or in a row of the timeline.
+/// Parses a token id that is stored in a row key or in the timeline.
+///
+/// Fails with [`StoreError::Corrupt`] if `bytes` has the wrong length.
 pub(crate) fn parse_id(bytes: &[u8]) -> Result<TokenId, StoreError> {
     bytes.try_into().map(TokenId).map_err(|_| super::bad_key(Table::Tokens))
 }

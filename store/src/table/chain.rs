@@ -1,21 +1,26 @@
-//! The state's chain hash: what every entry changed, on top of what every entry before it changed.
+//! The chain hash, with which replicas detect that their states have diverged. Each log entry's
+//! hash covers the rows that the entry changed, and the previous entry's hash.
 //!
 //! ```text
-//!   changes of entry n ─▶ Trace ─┐
-//!   hash of entry n - 1 ─────────┴─▶ BLAKE3 ─▶ hash of entry n ── every 10,000 entries, and at every tick ─▶ a check
+//!   changes of entry n ──┐
+//!   hash of entry n - 1 ─┴─▶ BLAKE3 ─▶ hash of entry n ─▶ a sample, at every tick
+//!                                                         and every 10,000 entries
 //! ```
 //!
-//! Two replicas that have applied the same entries have the same hash, or one of them is not what
-//! its entries say: a wrong row that any later command read, a defect of a machine, or builds that
-//! do not agree. What no command reads is read by the scrub ([`crate::machine`]'s ticks): so many
-//! rows a tick, in turn, go into the hash as well.
+//! Two replicas that have applied the same entries must have the same hash. A difference means that
+//! a command read a wrong row, that a machine is faulty, or that two builds behave differently. To
+//! cover the rows that no command reads, every tick in [`crate::machine`] also feeds a few more
+//! rows into the hash. This is called the scrub.
 //!
-//! **Invariants.** How entries are grouped into calls does not show. The hash begins with the first
-//! entry. It stands in the state, in its snapshots and in what describes them, so that a replica
-//! that comes back goes on where the others are. Checks are kept for a while: a lagging replica
-//! still has one that the others have.
+//! # Invariants
 //!
-//! **It refuses** to decide who is wrong: that needs the other replicas.
+//! - The hash does not depend on how entries are grouped into apply calls.
+//! - The chain starts at the first log entry. The hash is stored in the tables, in snapshots and in
+//!   their manifests, so a replica that restarts or installs a snapshot continues the same chain.
+//! - Recent samples are retained, so that a lagging replica still has one in common with the
+//!   others.
+//!
+//! This module does not decide which replica is wrong, because that needs the other replicas.
 
 use crate::error::StoreError;
 use crate::kv::{Kv, Span, Table};
@@ -24,51 +29,58 @@ use crate::table::overlay::Overlay;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Entries between two checks, ticks aside.
+/// The interval at which the chain hash is sampled, in log entries. Every tick is sampled too.
 const CHECK_EVERY: u64 = 10_000;
 
-/// Checks that are kept: as many ticks as fit into half a minute while jobs are open, which is
-/// longer than a replica that is still counted lags. An idle cluster ticks once a minute.
+/// The number of hash samples to retain.
+///
+/// While jobs are open, this covers half a minute of ticks, which is more than a healthy replica
+/// lags. An idle cluster ticks only once a minute.
 const CHECKS_MAX: usize = 32;
 
-/// Bytes of changes that are put together before they are hashed: small ones cost as little as
-/// large ones then.
+/// The number of bytes of changes that are buffered before they are hashed. Buffering makes hashing
+/// many small changes as cheap as hashing one large change.
 const GATHER_BYTES: usize = 64 * 1024;
 
-/// Bytes of a check in its row: the entry's index and the beginning of the hash there.
+/// The encoded size of one hash sample, in bytes: the log index and the first eight bytes of the
+/// hash.
 const CHECK_BYTES: usize = 16;
 
-/// The hash at one entry, as replicas compare it: 64 bits tell accidents apart.
+/// A sample of the state's chain hash at one log entry, which replicas compare to detect
+/// divergence. 64 bits are enough to detect accidental differences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Check {
-    /// The entry.
+    /// The index of the sampled log entry.
     pub index: u64,
-    /// The first eight bytes of the hash there.
+    /// The first eight bytes of the chain hash after that entry.
     pub hash: u64,
 }
 
-/// Where the chain stands.
+/// The current chain hash of the replicated state, and its recent samples.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Chain {
-    /// `None` before the first entry.
+    /// The hash after the last applied entry, or `None` before the first entry.
     pub(crate) hash: Option<[u8; 32]>,
-    /// Oldest first.
+    /// The most recent samples of the hash, oldest first.
     pub(crate) checks: VecDeque<Check>,
-    /// Whether `checks` is not what is written.
+    /// Whether the samples have changed since they were last written.
     unwritten: bool,
 }
 
 impl Chain {
-    /// Reads where it stands.
+    /// Loads the chain hash and its samples from the tables.
+    ///
+    /// Fails if either row is unreadable or has the wrong length.
     pub(crate) fn load(kv: &Arc<dyn Kv>) -> Result<Self, StoreError> {
-        let wrong = |what: &str| StoreError::corrupt("the state's chain hash", what);
+        let corrupt = |what: &str| StoreError::corrupt("the state's chain hash", what);
         let hash = meta::bytes(kv, meta::CHAIN)?
-            .map(|row| row.try_into().map_err(|_| wrong("it does not have 32 bytes")));
+            .map(|row| row.try_into().map_err(|_| corrupt("it does not have 32 bytes")));
         let checks = meta::bytes(kv, meta::CHECKS)?.map(|row| parse_checks(&row)).transpose()?;
         Ok(Self { hash: hash.transpose()?, checks: checks.unwrap_or_default(), unwritten: false })
     }
 
-    /// Puts what `trace` holds of entry `index` on top.
+    /// Extends the chain with the changes of log entry `index`, and resets `trace` for the next
+    /// entry. Takes a sample if the entry is a tick or its index is a multiple of [`CHECK_EVERY`].
     pub(crate) fn advance(&mut self, index: u64, trace: &mut Trace, is_tick: bool) {
         let hash = trace.end(index, &self.hash.unwrap_or_default());
         self.hash = Some(hash);
@@ -84,10 +96,11 @@ impl Chain {
         self.unwritten = true;
     }
 
-    /// Writes where it stands, once per call of apply: these rows are of no entry and in no hash.
-    pub(crate) fn write(&mut self, over: &mut Overlay) {
+    /// Writes the hash and any changed samples. Call this once per apply call, after the last
+    /// entry, because these rows belong to no entry and must not be hashed.
+    pub(crate) fn write(&mut self, overlay: &mut Overlay) {
         let Some(hash) = self.hash else { return };
-        meta::put_bytes(over, meta::CHAIN, &hash);
+        meta::put_bytes(overlay, meta::CHAIN, &hash);
 
         if std::mem::take(&mut self.unwritten) {
             let row: Vec<u8> = self
@@ -96,12 +109,14 @@ impl Chain {
                 .flat_map(|check| [check.index, check.hash])
                 .flat_map(u64::to_be_bytes)
                 .collect();
-            meta::put_bytes(over, meta::CHECKS, &row);
+            meta::put_bytes(overlay, meta::CHECKS, &row);
         }
     }
 }
 
-/// The checks in a row.
+/// Decodes the row that stores the samples of the chain hash.
+///
+/// Fails with [`StoreError::Corrupt`] if the row does not consist of complete samples.
 pub(crate) fn parse_checks(row: &[u8]) -> Result<VecDeque<Check>, StoreError> {
     let (checks, rest) = row.as_chunks::<CHECK_BYTES>();
     if !rest.is_empty() {
@@ -118,36 +133,39 @@ pub(crate) fn parse_checks(row: &[u8]) -> Result<VecDeque<Check>, StoreError> {
     Ok(checks.iter().map(parse).collect())
 }
 
-/// What the current entry has changed so far, in the order in which it did.
+/// A running hash of the row changes that the current log entry has made, in their order.
 #[derive(Default)]
 pub(crate) struct Trace {
     hasher: blake3::Hasher,
+    /// The encoded changes that have not been passed to `hasher` yet.
     gathered: Vec<u8>,
 }
 
 impl Trace {
-    /// A row was put.
+    /// Adds the insertion or replacement of a row to the hash.
     pub(crate) fn put(&mut self, table: Table, key: &[u8], value: &[u8]) {
         self.add(b'p', table, key, value);
     }
 
-    /// A row was deleted.
+    /// Adds the deletion of a row to the hash.
     pub(crate) fn delete(&mut self, table: Table, key: &[u8]) {
         self.add(b'd', table, key, &[]);
     }
 
-    /// A range was deleted.
+    /// Adds the deletion of a range of rows to the hash.
     pub(crate) fn clear(&mut self, table: Table, span: &Span) {
         self.add(b'c', table, &span.start, span.end.as_deref().unwrap_or_default());
     }
 
-    /// The scrub has read a row.
+    /// Adds a row that the scrub has read to the hash.
     pub(crate) fn read(&mut self, table: Table, key: &[u8], value: &[u8]) {
         self.add(b'r', table, key, value);
     }
 
-    fn add(&mut self, what: u8, table: Table, key: &[u8], value: &[u8]) {
-        self.gathered.push(what);
+    /// Adds one operation to the hash. Each field is prefixed with its length, so that different
+    /// operations never have the same encoding.
+    fn add(&mut self, operation_tag: u8, table: Table, key: &[u8], value: &[u8]) {
+        self.gathered.push(operation_tag);
         for field in [table.name().as_bytes(), key, value] {
             self.gathered.extend_from_slice(&(field.len() as u64).to_be_bytes());
             self.gathered.extend_from_slice(field);
@@ -159,10 +177,11 @@ impl Trace {
         }
     }
 
-    /// The hash of entry `index` on top of `last`; the next entry begins.
-    fn end(&mut self, index: u64, last: &[u8; 32]) -> [u8; 32] {
+    /// Returns the chain hash of log entry `index`, given the previous entry's hash
+    /// `previous_hash`. Resets the hasher for the next entry.
+    fn end(&mut self, index: u64, previous_hash: &[u8; 32]) -> [u8; 32] {
         self.gathered.extend_from_slice(&index.to_be_bytes());
-        self.gathered.extend_from_slice(last);
+        self.gathered.extend_from_slice(previous_hash);
         self.hasher.update(&self.gathered);
         let hash = *self.hasher.finalize().as_bytes();
         self.gathered.clear();

@@ -1,5 +1,5 @@
-//! Whether a row is one that this build can read: its key has its shape, its value decodes, and the
-//! two agree.
+//! Validates stored rows. A row is valid if its key has the right format, this build can decode its
+//! value, and the key matches the value.
 
 use super::access::{self, AccessRow};
 use super::enrolment::{self, EnrolmentRow};
@@ -19,35 +19,38 @@ use crate::kv::Table;
 use saltern_wire::audit::AuditEntry;
 use saltern_wire::codec::Encoded;
 
-/// Bytes of a jid in a key.
+/// The length of a jid in a key, in bytes.
 const JID: usize = 16;
-/// Bytes of an ordinal in a key.
+/// The length of a minion ordinal in a key, in bytes.
 const ORDINAL: usize = 4;
-/// Bytes of a part's number in a key.
+/// The length of a return's part number in a key, in bytes.
 const PART: usize = 2;
-/// Bytes of a digest in a key.
+/// The length of a digest in a key, in bytes.
 const DIGEST: usize = 32;
 
-/// Checks one row of a state.
+/// Checks that a row of the replicated state has a well-formed key and a decodable value.
+///
+/// Fails if the row is corrupt or a newer build wrote it.
 pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), StoreError> {
     if !row_key.starts_with(&SHARD) {
         return Err(bad_key(table));
     }
 
-    let about = subject(row_key);
+    // Some tables hold several kinds of rows, which are distinguished by their keys.
+    let key_subject = subject(row_key);
     match table {
-        Table::Meta => meta::check(about, row),
+        Table::Meta => meta::check(key_subject, row),
         Table::Keys => {
-            decode::<KeyRow>(table, row).and_then(|found| same_key(table, row_key, &found.key()))
+            decode::<KeyRow>(table, row).and_then(|record| same_key(table, row_key, &record.key()))
         }
         Table::Denied => decode::<KeyRow>(table, row)
-            .and_then(|found| same_key(table, row_key, &found.denied_key())),
-        Table::Minions => sized::<MinionRow>(table, about, ORDINAL, row),
-        Table::Facts => sized::<FactsRow>(table, about, ORDINAL, row),
+            .and_then(|record| same_key(table, row_key, &record.denied_key())),
+        Table::Minions => sized::<MinionRow>(table, key_subject, ORDINAL, row),
+        Table::Facts => sized::<FactsRow>(table, key_subject, ORDINAL, row),
         Table::Jobs => {
             let jid = job::jid_of(table, row_key)?;
-            let found = decode::<JobRow>(table, row)?;
-            let job = found
+            let record = decode::<JobRow>(table, row)?;
+            let job = record
                 .job
                 .peek()
                 .map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
@@ -56,34 +59,40 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         Table::OpenJobs => {
             job::jid_of(table, row_key).and_then(|_| job::parse_stand(row).map(drop))
         }
-        Table::JobEnds => sized::<EndRow>(table, about, JID, row),
-        Table::Progress => {
-            length(table, about, JID + ORDINAL).and_then(|()| job::parse_progress(row).map(drop))
+        Table::JobEnds => sized::<EndRow>(table, key_subject, JID, row),
+        Table::Progress => length(table, key_subject, JID + ORDINAL)
+            .and_then(|()| job::parse_progress(row).map(drop)),
+        Table::Returns => sized::<ReturnRow>(table, key_subject, JID + ORDINAL, row),
+        Table::Parts if key_subject.len() == JID + ORDINAL => {
+            decode::<AssemblyRow>(table, row).map(drop)
         }
-        Table::Returns => sized::<ReturnRow>(table, about, JID + ORDINAL, row),
-        Table::Parts if about.len() == JID + ORDINAL => decode::<AssemblyRow>(table, row).map(drop),
-        // A piece is the minion's bytes: its digest is checked when the pieces are put together.
-        Table::Parts => length(table, about, JID + ORDINAL + PART),
+        // A part holds raw bytes from the minion. Its digest is checked when the parts are joined.
+        Table::Parts => length(table, key_subject, JID + ORDINAL + PART),
         Table::Conflicts | Table::Orphans => {
-            sized::<ReturnRow>(table, about, JID + ORDINAL + DIGEST + PART, row)
+            sized::<ReturnRow>(table, key_subject, JID + ORDINAL + DIGEST + PART, row)
         }
-        Table::Mine => match about.get(ORDINAL..).map(std::str::from_utf8) {
+        Table::Mine => match key_subject.get(ORDINAL..).map(std::str::from_utf8) {
             Some(Ok(_)) => decode::<MineRow>(table, row).map(drop),
             Some(Err(_)) | None => Err(bad_key(table)),
         },
-        Table::Pillar => super::pillar::check(about, row),
-        Table::Masters => sized::<MasterRow>(table, about, 8, row),
-        Table::Tokens if enrolment::is_subject(about) => {
+        Table::Pillar => super::pillar::check(key_subject, row),
+        Table::Masters => sized::<MasterRow>(table, key_subject, 8, row),
+        Table::Tokens if enrolment::is_subject(key_subject) => {
             decode::<EnrolmentRow>(table, row).map(drop)
         }
-        Table::Tokens if access::is_subject(about) => decode::<AccessRow>(table, row).map(drop),
-        Table::Tokens => sized::<TokenRow>(table, about, DIGEST, row),
-        Table::Requests if about.len() == audit::SUBJECT_BYTES => {
+        Table::Tokens if access::is_subject(key_subject) => {
+            decode::<AccessRow>(table, row).map(drop)
+        }
+        Table::Tokens => sized::<TokenRow>(table, key_subject, DIGEST, row),
+        Table::Requests if key_subject.len() == audit::SUBJECT_BYTES => {
             decode::<AuditEntry>(table, row).map(drop)
         }
-        Table::Requests => sized::<RequestRow>(table, about, 16, row),
-        Table::Timeline => match about.first() {
-            Some(code) if about.len() >= 9 && Due::ALL.iter().any(|due| due.code() == *code) => {
+        Table::Requests => sized::<RequestRow>(table, key_subject, 16, row),
+        // A timer's key has a known kind, 8 bytes of time and a subject. Its value is empty.
+        Table::Timeline => match key_subject.first() {
+            Some(code)
+                if key_subject.len() >= 9 && Due::ALL.iter().any(|due| due.code() == *code) =>
+            {
                 empty(table, row)
             }
             Some(_) | None => Err(bad_key(table)),
@@ -97,27 +106,34 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
     }
 }
 
-/// A row whose key has `len` bytes behind the shard.
-fn sized<T: Encoded>(table: Table, about: &[u8], len: usize, row: &[u8]) -> Result<(), StoreError> {
-    length(table, about, len)?;
+/// Checks that `key_subject`, a key without its shard prefix, is `len` bytes long and that `row`
+/// decodes as `T`.
+fn sized<T: Encoded>(
+    table: Table,
+    key_subject: &[u8],
+    len: usize,
+    row: &[u8],
+) -> Result<(), StoreError> {
+    length(table, key_subject, len)?;
     decode::<T>(table, row).map(drop)
 }
 
-fn length(table: Table, about: &[u8], len: usize) -> Result<(), StoreError> {
-    if about.len() == len { Ok(()) } else { Err(bad_key(table)) }
+fn length(table: Table, key_subject: &[u8], len: usize) -> Result<(), StoreError> {
+    if key_subject.len() == len { Ok(()) } else { Err(bad_key(table)) }
 }
 
 fn empty(table: Table, row: &[u8]) -> Result<(), StoreError> {
     let bytes = row.len();
-    let filled = || {
+    let not_empty = || {
         StoreError::corrupt(
             format!("a row of the table {}", table.name()),
             format!("it has {bytes} bytes"),
         )
     };
-    if row.is_empty() { Ok(()) } else { Err(filled()) }
+    if row.is_empty() { Ok(()) } else { Err(not_empty()) }
 }
 
-fn same_key(table: Table, found: &[u8], made: &[u8]) -> Result<(), StoreError> {
-    if found == made { Ok(()) } else { Err(bad_key(table)) }
+/// Checks that a row's stored key equals the key derived from its value.
+fn same_key(table: Table, stored: &[u8], derived: &[u8]) -> Result<(), StoreError> {
+    if stored == derived { Ok(()) } else { Err(bad_key(table)) }
 }

@@ -1,5 +1,5 @@
-//! What lets new minions in. The rows share a table with the other tokens, under a letter of their
-//! own.
+//! The rows of enrolment secrets, with which new minions get their keys accepted. They share a
+//! table with join tokens and API tokens, and their keys have their own tag byte.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, Span, Table};
@@ -9,6 +9,7 @@ use saltern_wire::codec::Encoded;
 use saltern_wire::enrolment::Enrolment;
 use serde::{Deserialize, Serialize};
 
+/// The byte that follows the shard prefix in the key of an enrolment secret.
 const LETTER: u8 = b'e';
 
 #[derive(Serialize, Deserialize)]
@@ -18,23 +19,30 @@ impl Encoded for EnrolmentRow {
     const KIND: u8 = 115;
 }
 
-/// Whether a key of the table, behind its shard, is one of these.
+/// Returns whether `subject`, a key of the tokens table without its shard prefix, belongs to an
+/// enrolment secret.
 pub(crate) fn is_subject(subject: &[u8]) -> bool {
     matches!(subject, [LETTER, id @ ..] if id.len() == size_of::<TokenId>())
 }
 
+/// Returns the enrolment secret with this `id`, or `None` if there is none.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn get(read: &impl Read, id: TokenId) -> Result<Option<Enrolment>, StoreError> {
     Ok(super::get(read, Table::Tokens, &key(id))?.map(|EnrolmentRow(enrolment)| enrolment))
 }
 
-pub(crate) fn put(over: &mut Overlay, enrolment: Enrolment) {
-    over.put(Table::Tokens, key(enrolment.id), saltern_wire::encode(&EnrolmentRow(enrolment)));
+pub(crate) fn put(overlay: &mut Overlay, enrolment: Enrolment) {
+    overlay.put(Table::Tokens, key(enrolment.id), saltern_wire::encode(&EnrolmentRow(enrolment)));
 }
 
-pub(crate) fn delete(over: &mut Overlay, id: TokenId) {
-    over.delete(Table::Tokens, key(id));
+pub(crate) fn delete(overlay: &mut Overlay, id: TokenId) {
+    overlay.delete(Table::Tokens, key(id));
 }
 
+/// Returns all enrolment secrets, ordered by id.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Vec<Enrolment>, StoreError> {
     let rows = read.scan(
         Table::Tokens,

@@ -1,4 +1,5 @@
-//! Environments of files and pillar: one row each, with its usable revisions.
+//! The rows of file and pillar environments. Each environment has one row, which lists the
+//! revisions that jobs may still use.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, Span, Table};
@@ -9,20 +10,22 @@ use saltern_wire::files::{Environment, TreeKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Every row, by tree and name.
+/// The in-memory copy of all environment rows, keyed by tree (files or pillar) and name.
 pub(crate) type Environments = BTreeMap<(TreeKind, Environment), EnvironmentRow>;
 
+/// A file or pillar environment with the revisions that jobs may still use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EnvironmentRow {
     pub(crate) tree: TreeKind,
     pub(crate) name: Environment,
-    /// The environment is gone; the row stays while open work names one of its revisions.
+    /// Whether the environment was removed. Its row stays while an open job uses one of its
+    /// revisions.
     pub(crate) removed: bool,
-    /// The name of the token that added it, unless that was an admin's. It counts toward that
-    /// token's share.
+    /// The name of the token that added the environment, which counts towards that token's share of
+    /// environments. `None` if an admin or a master added it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) creator: Option<String>,
-    /// Newest first. Never empty in the table.
+    /// The usable revisions, newest first. A stored row always has at least one.
     pub(crate) revisions: Vec<FileRevision>,
 }
 
@@ -31,6 +34,7 @@ impl Encoded for EnvironmentRow {
 }
 
 impl EnvironmentRow {
+    /// Returns the environment's current revision, or `None` if the environment was removed.
     pub(crate) fn current(&self) -> Option<&FileRevision> {
         self.revisions.first().filter(|_| !self.removed)
     }
@@ -40,17 +44,21 @@ impl EnvironmentRow {
     }
 }
 
-/// Writes a row to the table and to its copy in memory, or deletes it if it has no revision left.
-pub(crate) fn put(over: &mut Overlay, all: &mut Environments, row: EnvironmentRow) {
+/// Stores an environment's row in both the table and `all`, its in-memory copy. A row without
+/// revisions is deleted from both instead.
+pub(crate) fn put(overlay: &mut Overlay, all: &mut Environments, row: EnvironmentRow) {
     if row.revisions.is_empty() {
-        over.delete(Table::Environments, row.key());
+        overlay.delete(Table::Environments, row.key());
         all.remove(&(row.tree, row.name));
     } else {
-        over.put(Table::Environments, row.key(), saltern_wire::encode(&row));
+        overlay.put(Table::Environments, row.key(), saltern_wire::encode(&row));
         all.insert((row.tree, row.name.clone()), row);
     }
 }
 
+/// Loads all environments.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Environments, StoreError> {
     let mut all = Environments::new();
     for (_, row) in read.scan(Table::Environments, &Span::all(), Direction::Forward, usize::MAX)? {

@@ -1,5 +1,7 @@
-//! What minions say about themselves: grains, version, incarnation. By ordinal, so that a minion
-//! that enrols anew starts empty.
+//! The rows of minion facts, which are the grains, version and incarnation that a minion reports.
+//!
+//! The rows are keyed by ordinal instead of minion id, so a minion that enrols again with a new key
+//! starts without facts.
 
 use crate::error::StoreError;
 use crate::kv::{Key, Table};
@@ -9,22 +11,27 @@ use saltern_wire::codec::Encoded;
 use saltern_wire::{LogicalTime, Map, Ordinal};
 use serde::{Deserialize, Serialize};
 
-/// One minion's last report.
+/// The most recent grains, version and incarnation that a minion has reported.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct FactsRow {
+    /// The random number that identifies the minion's installation.
     pub(crate) incarnation: u64,
-    /// When this incarnation was first heard of; for the first one, when the key was accepted.
+    /// The time at which this incarnation was first reported. For the minion's first incarnation,
+    /// this is the time at which its key was accepted.
     pub(crate) enrolled: LogicalTime,
     pub(crate) reported: LogicalTime,
     pub(crate) version: String,
+    /// The minion's grains.
     pub(crate) facts: Map,
-    /// `None` if this is the incarnation's first report of grains.
+    /// The recent changes to the grains. `None` if this is the incarnation's first report of
+    /// grains.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) history: Option<GrainHistory>,
 }
 
 impl FactsRow {
-    /// Returns what is known of the grains before this report.
+    /// Returns the history of the grains up to this report. Without a stored history, the grains
+    /// count as unchanged since this report.
     pub(crate) fn history(&self) -> GrainHistory {
         self.history.clone().unwrap_or_else(|| GrainHistory::unchanged_since(self.reported))
     }
@@ -38,14 +45,17 @@ fn key(ordinal: Ordinal) -> Key {
     super::key(&[&ordinal.0.to_be_bytes()])
 }
 
+/// Returns the facts of the minion `ordinal`, or `None` if it has not reported any.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn get(read: &impl Read, ordinal: Ordinal) -> Result<Option<FactsRow>, StoreError> {
     super::get(read, Table::Facts, &key(ordinal))
 }
 
-pub(crate) fn put(over: &mut Overlay, ordinal: Ordinal, row: &FactsRow) {
-    over.put(Table::Facts, key(ordinal), saltern_wire::encode(row));
+pub(crate) fn put(overlay: &mut Overlay, ordinal: Ordinal, row: &FactsRow) {
+    overlay.put(Table::Facts, key(ordinal), saltern_wire::encode(row));
 }
 
-pub(crate) fn delete(over: &mut Overlay, ordinal: Ordinal) {
-    over.delete(Table::Facts, key(ordinal));
+pub(crate) fn delete(overlay: &mut Overlay, ordinal: Ordinal) {
+    overlay.delete(Table::Facts, key(ordinal));
 }

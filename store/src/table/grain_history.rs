@@ -1,44 +1,47 @@
-//! The last changes to a minion's grains, from which its grains at an earlier time are worked out.
+//! The recent changes to a minion's grains, from which its grains at an earlier time can be
+//! reconstructed.
 //!
-//! The history is a part of the minion's row of facts, and is bounded because every target by
-//! grains reads that row.
+//! The history is part of the minion's row of facts. Its size is limited because every grain target
+//! reads that row.
 
 use saltern_wire::{LogicalTime, Map};
 use serde::{Deserialize, Serialize};
 
-/// Changes that are kept. A run changes grains a few times at most.
+/// The maximum number of grain changes retained per minion. A state run changes grains a few times
+/// at most.
 const CHANGES_MAX: usize = 32;
 
-/// Bytes of former values and names that are kept: about twice the usual grains.
+/// The maximum total size of the names and former values in a minion's grain history, in bytes.
+/// This is about twice the size of typical grains.
 const BYTES_MAX: usize = 8 << 10;
 
-/// What is known of a minion's former grains.
+/// An undo log of the recent changes to a minion's grains.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct GrainHistory {
-    /// From this time on, every change is in `changes`.
+    /// The time from which the history is complete.
     since: LogicalTime,
-    /// The oldest first.
+    /// The changes, oldest first.
     changes: Vec<Change>,
 }
 
-/// One report that changed grains, in the form in which it is undone.
+/// The information needed to undo one report that changed a minion's grains.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Change {
     at: LogicalTime,
-    /// The former values of the grains that it changed or removed.
+    /// The former values of the grains that the report changed or removed.
     former: Map,
-    /// The names of the grains that it added.
+    /// The names of the grains that the report added.
     added: Vec<String>,
 }
 
 impl GrainHistory {
-    /// Creates the history of grains that have been the same since `since`.
+    /// Creates a history for grains that have not changed since `since`.
     pub(crate) fn unchanged_since(since: LogicalTime) -> Self {
         Self { since, changes: Vec::new() }
     }
 
-    /// Records that the grains `old` became `new`, and forgets the oldest changes beyond the
-    /// bounds.
+    /// Records that the grains changed from `old` to `new` at the time `at`. Drops the oldest
+    /// changes if the history exceeds its limits.
     pub(crate) fn record(&mut self, at: LogicalTime, old: &Map, new: &Map) {
         let changed = old.iter().filter(|(name, value)| new.get(*name) != Some(*value));
         let former: Map = changed.map(|(name, value)| (name.clone(), value.clone())).collect();
@@ -75,6 +78,7 @@ impl GrainHistory {
 }
 
 impl Change {
+    /// Returns the approximate size of the change's names and values, in bytes.
     fn bytes(&self) -> usize {
         let former = self.former.iter().map(|(name, value)| name.len() + value.to_string().len());
         former.chain(self.added.iter().map(String::len)).sum()

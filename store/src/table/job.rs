@@ -1,5 +1,5 @@
-//! Jobs as they were opened, which of them are open, how the others ended, and where each minion
-//! stands.
+//! The rows of jobs: each job as it was submitted, the status of open jobs, the end of finished
+//! jobs, and the progress of each minion.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, Span, Table};
@@ -13,35 +13,36 @@ use saltern_wire::job::{Job, Progress};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde::{Deserialize, Serialize};
 
-/// Tables whose rows a job that is done has under its jid.
+/// The tables that hold rows of a finished job. Their keys begin with the jid.
 pub(crate) const UNDER_JID: [Table; 6] =
     [Table::Jobs, Table::JobEnds, Table::Progress, Table::Returns, Table::Parts, Table::Conflicts];
 
-/// A job as it was opened. Never changes.
+/// A job as it was opened. This row never changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct JobRow {
     pub(crate) job: Signed<Job>,
-    /// When apply took it.
+    /// The logical time at which the job was opened.
     pub(crate) opened: LogicalTime,
-    /// Log index of its command.
+    /// The log index of the command that opened the job.
     pub(crate) revision: u64,
-    /// Who has to answer.
+    /// The ordinals of the minions that are expected to return.
     #[serde(with = "saltern_wire::job::bitmap")]
     pub(crate) expected: RoaringBitmap,
-    /// How it goes round, if not to all at once.
+    /// The job's batch policy, or `None` if the job goes to all its minions at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "rolling")]
     pub(crate) batch_policy: Option<BatchPolicy>,
-    /// The token under which it was opened, if it was one: revoking that ends the job.
+    /// The API token that submitted the job, if any. Revoking that token kills the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<TokenId>,
-    /// What it deploys, if it is a deployment.
+    /// The scope that the job deploys, if the job is a deployment. A newer deployment of the same
+    /// scope supersedes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) scope: Option<String>,
 }
 
 impl JobRow {
-    /// Whether its minions are held until apply releases them.
+    /// Returns whether the job's minions start out queued, as they do in a batch or a deployment.
     pub(crate) fn holds(&self) -> bool {
         self.batch_policy.is_some() || self.scope.is_some()
     }
@@ -51,8 +52,10 @@ impl Encoded for JobRow {
     const KIND: u8 = 63;
 }
 
-/// What was decided about an open job since it was opened. No row of its own: it stands beside the
-/// jid in the table of open jobs, and nothing stands there while nothing was decided.
+/// The status of an open job that was paused or ended early.
+///
+/// This is the value of the job's row in the table of open jobs. That value is empty while the job
+/// has the default status.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StandRow {
     pub(crate) stand: JobStatus,
@@ -62,13 +65,14 @@ impl Encoded for StandRow {
     const KIND: u8 = 67;
 }
 
-/// A job that no minion owes an answer for any more.
+/// The summary of a finished job, which no longer waits for any minion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EndRow {
+    /// The logical time at which the job finished.
     pub(crate) done: LogicalTime,
-    /// Minions with a result; late ones are added.
+    /// The number of minions that have returned, including late returns.
     pub(crate) returned: u32,
-    /// What ended it for those who had not accepted it, if anything did.
+    /// The reason why the job was ended early for minions that had not accepted it, if it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ending: Option<EndReason>,
 }
@@ -77,7 +81,7 @@ impl Encoded for EndRow {
     const KIND: u8 = 64;
 }
 
-/// Where a minion stands, since when.
+/// A minion's state in a job, and the time at which the minion entered that state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ProgressRow {
     pub(crate) progress: Progress,
@@ -88,39 +92,50 @@ fn key(jid: JobId) -> Key {
     super::key(&[&jid.to_bytes()])
 }
 
-/// The jid at the beginning of a key.
+/// Returns the jid with which a row key of `table` begins.
+///
+/// Fails with [`StoreError::Corrupt`] if the key is malformed.
 pub(crate) fn jid_of(table: Table, key: &[u8]) -> Result<JobId, StoreError> {
     let (digits, _) =
         super::subject(key).split_first_chunk::<16>().ok_or_else(|| super::bad_key(table))?;
     JobId::from_bytes(*digits).map_err(|_| super::bad_key(table))
 }
 
-/// The ordinal behind the jid of a key.
+/// Returns the minion ordinal that follows the jid in a row key of `table`.
+///
+/// Fails with [`StoreError::Corrupt`] if the key is too short.
 pub(crate) fn ordinal_of(table: Table, key: &[u8]) -> Result<Ordinal, StoreError> {
     let number = super::subject(key).get(16..20).and_then(|bytes| bytes.try_into().ok());
     number.map(|bytes| Ordinal(u32::from_be_bytes(bytes))).ok_or_else(|| super::bad_key(table))
 }
 
+/// Returns the job `jid`, or `None` if it is not stored.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn get(read: &impl Read, jid: JobId) -> Result<Option<JobRow>, StoreError> {
     super::get(read, Table::Jobs, &key(jid))
 }
 
-pub(crate) fn put(over: &mut Overlay, jid: JobId, row: &JobRow) {
-    over.put(Table::Jobs, key(jid), saltern_wire::encode(row));
-    over.put(Table::OpenJobs, key(jid), []);
+/// Stores a new job and lists it as open.
+pub(crate) fn put(overlay: &mut Overlay, jid: JobId, row: &JobRow) {
+    overlay.put(Table::Jobs, key(jid), saltern_wire::encode(row));
+    overlay.put(Table::OpenJobs, key(jid), []);
 }
 
-/// Notes what was decided about an open job.
-pub(crate) fn put_stand(over: &mut Overlay, jid: JobId, stand: JobStatus) {
-    let row = if stand == JobStatus::default() {
+/// Stores the status of an open job, which shows whether it is paused or was ended early.
+pub(crate) fn put_stand(overlay: &mut Overlay, jid: JobId, status: JobStatus) {
+    let row = if status == JobStatus::default() {
         Vec::new()
     } else {
-        saltern_wire::encode(&StandRow { stand })
+        saltern_wire::encode(&StandRow { stand: status })
     };
-    over.put(Table::OpenJobs, key(jid), row);
+    overlay.put(Table::OpenJobs, key(jid), row);
 }
 
-/// What was decided about an open job, from its row.
+/// Decodes a job's status from its row in the table of open jobs. An empty row means the default
+/// status.
+///
+/// Fails if the row cannot be decoded.
 pub(crate) fn parse_stand(row: &[u8]) -> Result<JobStatus, StoreError> {
     if row.is_empty() {
         Ok(JobStatus::default())
@@ -129,7 +144,10 @@ pub(crate) fn parse_stand(row: &[u8]) -> Result<JobStatus, StoreError> {
     }
 }
 
-/// Jobs below `before`, newest first.
+/// Returns up to `limit` jobs, newest first. With `before`, only jobs with a lower jid are
+/// returned.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn newest(
     read: &impl Read,
     before: Option<JobId>,
@@ -145,59 +163,75 @@ pub(crate) fn newest(
         .collect()
 }
 
-/// Open jobs in order, with what was decided about them.
+/// Returns the jid and status of every open job, ordered by jid.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn open(read: &impl Read) -> Result<Vec<(JobId, JobStatus)>, StoreError> {
     let rows = read.scan(Table::OpenJobs, &Span::all(), Direction::Forward, usize::MAX)?;
     rows.iter().map(|(key, row)| Ok((jid_of(Table::OpenJobs, key)?, parse_stand(row)?))).collect()
 }
 
+/// Returns the summary of a finished job, or `None` if the job is still open or not stored.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn end(read: &impl Read, jid: JobId) -> Result<Option<EndRow>, StoreError> {
     super::get(read, Table::JobEnds, &key(jid))
 }
 
-pub(crate) fn put_end(over: &mut Overlay, jid: JobId, row: EndRow) {
-    over.delete(Table::OpenJobs, key(jid));
-    over.put(Table::JobEnds, key(jid), saltern_wire::encode(&row));
+/// Stores the summary of a finished job, and removes the job from the open jobs.
+pub(crate) fn put_end(overlay: &mut Overlay, jid: JobId, row: EndRow) {
+    overlay.delete(Table::OpenJobs, key(jid));
+    overlay.put(Table::JobEnds, key(jid), saltern_wire::encode(&row));
 }
 
-/// Everything that stands under the jids from `first` to `last`, in any table whose keys begin with
-/// one.
+/// Returns the range of keys that covers the jobs `first` to `last` inclusive, in any table whose
+/// keys begin with a jid.
 pub(crate) fn span(first: JobId, last: JobId) -> Span {
     Span { start: key(first).into(), end: Span::prefix(key(last)).end }
 }
 
-/// Removes every job from `first` to `last`, all of which are done, with all that was recorded for
-/// them.
-pub(crate) fn purge_run(over: &mut Overlay, first: JobId, last: JobId) {
+/// Deletes the jobs `first` to `last` inclusive, with everything recorded for them. All jobs in
+/// that range must be finished.
+pub(crate) fn purge_run(overlay: &mut Overlay, first: JobId, last: JobId) {
     for table in UNDER_JID {
-        over.delete_range(table, span(first, last));
+        overlay.delete_range(table, span(first, last));
     }
 }
 
-/// A minion's place in a job, in the timeline.
+/// Encodes a job and a minion as the timeline subject that identifies the minion's batch slot.
 pub(crate) fn place_subject(jid: JobId, ordinal: Ordinal) -> Vec<u8> {
     [jid.to_bytes().as_slice(), &ordinal.0.to_be_bytes()].concat()
 }
 
-/// The jid that is the whole subject of a row of the timeline.
+/// Parses a timeline subject that consists of only a jid.
+///
+/// Fails with [`StoreError::Corrupt`] if the subject is malformed.
 pub(crate) fn parse_jid(subject: &[u8]) -> Result<JobId, StoreError> {
     let digits = subject.try_into().map_err(|_| super::bad_key(Table::Timeline))?;
     JobId::from_bytes(digits).map_err(|error| StoreError::corrupt("the timeline", error))
 }
 
-/// The inverse of [`place_subject`].
+/// Parses a timeline subject built by [`slot_subject`] into the jid and the minion's ordinal.
+///
+/// Fails with [`StoreError::Corrupt`] if the subject is malformed.
 pub(crate) fn parse_place(subject: &[u8]) -> Result<(JobId, Ordinal), StoreError> {
-    let wrong = || super::bad_key(Table::Timeline);
-    let (digits, number) = subject.split_first_chunk::<16>().ok_or_else(wrong)?;
-    Ok((parse_jid(digits)?, Ordinal(u32::from_be_bytes(number.try_into().map_err(|_| wrong())?))))
+    let corrupt = || super::bad_key(Table::Timeline);
+    let (digits, number) = subject.split_first_chunk::<16>().ok_or_else(corrupt)?;
+    Ok((parse_jid(digits)?, Ordinal(u32::from_be_bytes(number.try_into().map_err(|_| corrupt())?))))
 }
 
-pub(crate) fn put_progress(over: &mut Overlay, jid: JobId, ordinal: Ordinal, row: ProgressRow) {
+/// Stores a minion's progress in a job. The value is a format version byte (1), the progress code,
+/// and the time in microseconds.
+pub(crate) fn put_progress(overlay: &mut Overlay, jid: JobId, ordinal: Ordinal, row: ProgressRow) {
     let mut value = vec![1, code(row.progress)];
     value.extend_from_slice(&row.since.unix_micros().to_be_bytes());
-    over.put(Table::Progress, super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes()]), value);
+    overlay.put(Table::Progress, super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes()]), value);
 }
 
+/// Returns a minion's stored progress in a job. `None` means that the minion is still in its
+/// initial state, or that the job does not target it.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn progress(
     read: &impl Read,
     jid: JobId,
@@ -208,8 +242,10 @@ pub(crate) fn progress(
     row.map(|row| parse_progress(&row)).transpose()
 }
 
-/// Every minion of the job that has a row, by ordinal. The others wait, or are held if the job is a
-/// batch job.
+/// Returns the stored progress of a job's minions, ordered by ordinal. A targeted minion without a
+/// row is waiting, or queued if the job is a batch or a deployment.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn progress_of(
     read: &impl Read,
     jid: JobId,
@@ -221,16 +257,22 @@ pub(crate) fn progress_of(
         .collect()
 }
 
+/// Decodes a row written by [`put_progress`].
+///
+/// Fails with [`StoreError::Corrupt`] if the row is malformed.
 pub(crate) fn parse_progress(row: &[u8]) -> Result<ProgressRow, StoreError> {
-    let wrong = || StoreError::corrupt("a row of the table progress", format!("it reads {row:?}"));
-    let Some((&[1, code], since)) = row.split_first_chunk::<2>() else { return Err(wrong()) };
-    let since = u64::from_be_bytes(since.try_into().map_err(|_| wrong())?);
-    let progress = decode_progress(code).ok_or_else(wrong)?;
+    let corrupt =
+        || StoreError::corrupt("a row of the table progress", format!("it reads {row:?}"));
+    let Some((&[1, code], since)) = row.split_first_chunk::<2>() else { return Err(corrupt()) };
+    let since = u64::from_be_bytes(since.try_into().map_err(|_| corrupt())?);
+    let progress = decode_progress(code).ok_or_else(corrupt)?;
     Ok(ProgressRow { progress, since: LogicalTime::from_unix_micros(since) })
 }
 
-/// Persisted: append only. The absence of a row is waiting, and held in a batch job; there, waiting
-/// is written.
+/// Returns the persisted code of `progress`. Codes may be added but never changed.
+///
+/// A minion's initial state has no row. `Waiting` is therefore only written in a batch or
+/// deployment, where minions start out queued.
 fn code(progress: Progress) -> u8 {
     match progress {
         Progress::Waiting => 0,
@@ -266,10 +308,11 @@ fn decode_progress(code: u8) -> Option<Progress> {
     })
 }
 
-/// Jobs that were forgotten: the first and the last of them.
+/// The lowest and the highest jid of the jobs that retention has deleted, or `None` if there are
+/// none.
 pub(crate) type Freed = Option<(JobId, JobId)>;
 
-/// `freed` with a further run of jobs.
+/// Extends the jid range `freed` so that it also covers `run`, a range of newly deleted jobs.
 pub(crate) fn widen(freed: &mut Freed, run: (JobId, JobId)) {
     let (first, last) = freed.unwrap_or(run);
     *freed = Some((first.min(run.0), last.max(run.1)));

@@ -1,4 +1,5 @@
-//! Minion keys: one that counts per id, and a few denied ones beside it.
+//! The rows of minion keys. Each minion id has at most one current key, and may also have a few
+//! denied keys.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, Span, Table};
@@ -9,6 +10,7 @@ use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::KeyRecord;
 use serde::{Deserialize, Serialize};
 
+/// A stored minion key, in the table of either current or denied keys.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct KeyRow(KeyRecord);
 
@@ -17,51 +19,63 @@ impl Encoded for KeyRow {
 }
 
 impl KeyRow {
-    /// Where it stands if it counts.
+    /// Returns this record's row key in the table of current (not denied) minion keys.
     pub(crate) fn key(&self) -> Key {
         super::key(&[self.0.minion.as_str().as_bytes()])
     }
 
-    /// Where it stands if it is denied.
+    /// Returns this record's row key in the table of denied minion keys.
     pub(crate) fn denied_key(&self) -> Key {
         super::key(&[&denied_subject(&self.0.minion, &self.0.fingerprint())])
     }
 }
 
-pub(crate) fn put(over: &mut Overlay, record: &KeyRecord) {
+pub(crate) fn put(overlay: &mut Overlay, record: &KeyRecord) {
     let key = super::key(&[record.minion.as_str().as_bytes()]);
-    over.put(Table::Keys, key, saltern_wire::encode(&KeyRow(record.clone())));
+    overlay.put(Table::Keys, key, saltern_wire::encode(&KeyRow(record.clone())));
 }
 
-pub(crate) fn delete(over: &mut Overlay, minion: &MinionId) {
-    over.delete(Table::Keys, super::key(&[minion.as_str().as_bytes()]));
+pub(crate) fn delete(overlay: &mut Overlay, minion: &MinionId) {
+    overlay.delete(Table::Keys, super::key(&[minion.as_str().as_bytes()]));
 }
 
-/// All keys that are not denied, by id.
+/// Returns all minion keys that are not denied, ordered by minion id.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Vec<KeyRecord>, StoreError> {
     records(read, Table::Keys, &Span::all())
 }
 
-/// Where a denied key stands, behind the shard.
+/// Returns the bytes that identify a denied minion key, both in its row key (after the shard
+/// prefix) and in the timeline.
 pub(crate) fn denied_subject(minion: &MinionId, fingerprint: &Fingerprint) -> Vec<u8> {
     [minion.as_str().as_bytes(), &[0], &fingerprint.0].concat()
 }
 
-pub(crate) fn put_denied(over: &mut Overlay, record: &KeyRecord) {
+pub(crate) fn put_denied(overlay: &mut Overlay, record: &KeyRecord) {
     let subject = denied_subject(&record.minion, &record.fingerprint());
-    over.put(Table::Denied, super::key(&[&subject]), saltern_wire::encode(&KeyRow(record.clone())));
+    overlay.put(
+        Table::Denied,
+        super::key(&[&subject]),
+        saltern_wire::encode(&KeyRow(record.clone())),
+    );
 }
 
-pub(crate) fn delete_denied(over: &mut Overlay, minion: &MinionId, fingerprint: &Fingerprint) {
-    over.delete(Table::Denied, super::key(&[&denied_subject(minion, fingerprint)]));
+pub(crate) fn delete_denied(overlay: &mut Overlay, minion: &MinionId, fingerprint: &Fingerprint) {
+    overlay.delete(Table::Denied, super::key(&[&denied_subject(minion, fingerprint)]));
 }
 
-/// The denied key under what [`denied_subject`] made.
+/// Returns the denied minion key that `subject`, built by [`denied_subject`], identifies, if any.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn denied_at(read: &impl Read, subject: &[u8]) -> Result<Option<KeyRecord>, StoreError> {
     let row: Option<KeyRow> = super::get(read, Table::Denied, &super::key(&[subject]))?;
     Ok(row.map(|row| row.0))
 }
 
+/// Returns the denied key of `minion` that has this `fingerprint`, if any.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn denied(
     read: &impl Read,
     minion: &MinionId,
@@ -70,12 +84,16 @@ pub(crate) fn denied(
     denied_at(read, &denied_subject(minion, fingerprint))
 }
 
-/// Denied keys of one id.
+/// Returns all denied keys of `minion`.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn denied_of(read: &impl Read, minion: &MinionId) -> Result<Vec<KeyRecord>, StoreError> {
     records(read, Table::Denied, &Span::prefix(super::key(&[minion.as_str().as_bytes(), &[0]])))
 }
 
-/// All denied keys, by id and fingerprint.
+/// Returns all denied minion keys, ordered by minion id and fingerprint.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn denied_all(read: &impl Read) -> Result<Vec<KeyRecord>, StoreError> {
     records(read, Table::Denied, &Span::all())
 }

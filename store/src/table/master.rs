@@ -1,4 +1,4 @@
-//! Masters that joined, and the tokens they join with.
+//! The rows of the masters that have joined the cluster, and of join tokens.
 
 use super::access;
 use crate::error::StoreError;
@@ -9,17 +9,17 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::{LogicalTime, MasterId};
 use serde::{Deserialize, Serialize};
 
-/// A master with an id: in the master list, or on its way into it.
+/// A master that has been assigned an id. It is either in the master list or still joining.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MasterRow {
     pub(crate) name: String,
     pub(crate) public_key: PublicKey,
     pub(crate) joined: LogicalTime,
-    /// The master whose place it takes, if it had lost its data.
+    /// The id that this master had before it lost its data, if it is rejoining.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replaces: Option<MasterId>,
-    /// BLAKE3 of the join token that it came with. `None`: it bootstrapped the cluster, or came
-    /// back without a token.
+    /// The BLAKE3 hash of the token with which the master joined. `None` if the master bootstrapped
+    /// the cluster or rejoined without a token.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "serde_bytes")]
     pub(crate) token: Option<[u8; 32]>,
 }
@@ -28,10 +28,11 @@ impl Encoded for MasterRow {
     const KIND: u8 = 69;
 }
 
-/// A join token, known by BLAKE3 of its secret.
+/// A token with which new masters can join. The row's key is the BLAKE3 hash of the token's secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TokenRow {
     pub(crate) expires: LogicalTime,
+    /// The number of masters that may still join with this token.
     pub(crate) uses: u32,
 }
 
@@ -39,7 +40,9 @@ impl Encoded for TokenRow {
     const KIND: u8 = 70;
 }
 
-/// Masters by id. There are at most a few dozen.
+/// Returns all masters that have an id, ordered by id. There are at most a few dozen.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Vec<(MasterId, MasterRow)>, StoreError> {
     let rows = read.scan(Table::Masters, &Span::all(), Direction::Forward, usize::MAX)?;
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
@@ -49,31 +52,42 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<(MasterId, MasterRow)>, StoreE
     rows.iter().map(parse).collect()
 }
 
-/// Whether a master with this id is known: in the master list, or on its way into it.
+/// Returns whether a master with this id is in the master list or is joining.
+///
+/// Fails if the table cannot be read.
 pub(crate) fn is_known(read: &impl Read, master: MasterId) -> Result<bool, StoreError> {
     Ok(read.get(Table::Masters, &super::key(&[&master.0.to_be_bytes()]))?.is_some())
 }
 
-pub(crate) fn put(over: &mut Overlay, master: MasterId, row: &MasterRow) {
-    over.put(Table::Masters, super::key(&[&master.0.to_be_bytes()]), saltern_wire::encode(row));
+pub(crate) fn put(overlay: &mut Overlay, master: MasterId, row: &MasterRow) {
+    overlay.put(Table::Masters, super::key(&[&master.0.to_be_bytes()]), saltern_wire::encode(row));
 }
 
-pub(crate) fn delete(over: &mut Overlay, master: MasterId) {
-    over.delete(Table::Masters, super::key(&[&master.0.to_be_bytes()]));
+pub(crate) fn delete(overlay: &mut Overlay, master: MasterId) {
+    overlay.delete(Table::Masters, super::key(&[&master.0.to_be_bytes()]));
 }
 
+/// Returns the join token whose secret has this hash, if there is one.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn token(read: &impl Read, secret_hash: &[u8]) -> Result<Option<TokenRow>, StoreError> {
     super::get(read, Table::Tokens, &super::key(&[secret_hash]))
 }
 
-/// How many tokens are held, counted up to `limit`.
+/// Returns the number of join tokens, but at most `limit`.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn tokens(read: &impl Read, limit: usize) -> Result<usize, StoreError> {
     Ok(all_tokens(read)?.len().min(limit))
 }
 
-/// Every token: its hash and its end.
+/// Returns the secret's hash and the expiry time of every join token.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn all_tokens(read: &impl Read) -> Result<Vec<(Vec<u8>, LogicalTime)>, StoreError> {
     let rows = read.scan(Table::Tokens, &Span::all(), Direction::Forward, usize::MAX)?;
+
+    // API tokens and enrolment secrets share this table.
     let rows = rows.iter().filter(|(key, _)| !access::is_subject(super::subject(key)));
     let rows = rows.filter(|(key, _)| !super::enrolment::is_subject(super::subject(key)));
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {
@@ -83,10 +97,10 @@ pub(crate) fn all_tokens(read: &impl Read) -> Result<Vec<(Vec<u8>, LogicalTime)>
     rows.map(parse).collect()
 }
 
-pub(crate) fn put_token(over: &mut Overlay, secret_hash: &[u8], row: TokenRow) {
-    over.put(Table::Tokens, super::key(&[secret_hash]), saltern_wire::encode(&row));
+pub(crate) fn put_token(overlay: &mut Overlay, secret_hash: &[u8], row: TokenRow) {
+    overlay.put(Table::Tokens, super::key(&[secret_hash]), saltern_wire::encode(&row));
 }
 
-pub(crate) fn delete_token(over: &mut Overlay, secret_hash: &[u8]) {
-    over.delete(Table::Tokens, super::key(&[secret_hash]));
+pub(crate) fn delete_token(overlay: &mut Overlay, secret_hash: &[u8]) {
+    overlay.delete(Table::Tokens, super::key(&[secret_hash]));
 }

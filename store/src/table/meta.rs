@@ -1,4 +1,5 @@
-//! Single values: where apply stands, counters that never go back, settings, the cluster.
+//! The table of single named values: the state machine's position, counters that only increase, the
+//! settings, and the cluster's identity and membership.
 
 use crate::error::StoreError;
 use crate::kv::{Key, Table};
@@ -13,29 +14,31 @@ use saltern_wire::settings::Settings;
 use saltern_wire::{ClusterId, JobId};
 use serde::{Deserialize, Serialize};
 
-/// Last applied index, u64.
+/// The name of the row with the last applied log index, a `u64`.
 pub(crate) const APPLIED: &str = "applied";
-/// The cluster's feature level, u64; absent at the first.
+/// The name of the row with the cluster's feature level, a `u64`. The row is absent at the first
+/// level.
 pub(crate) const LEVEL: &str = "level";
-/// The state's chain hash, 32 bytes; see [`crate::table::chain`].
+/// The name of the row with the state's 32-byte chain hash. See [`crate::table::chain`].
 pub(crate) const CHAIN: &str = "chain";
-/// The hash at some of the newest entries.
+/// The name of the row with the samples of the chain hash at recent log entries.
 pub(crate) const CHECKS: &str = "checks";
-/// Where the scrub goes on: a table's place in its round, and a key.
+/// The name of the row with the scrub's position: the index of a table and the next key to read.
 pub(crate) const SCRUB: &str = "patrol";
-/// Last applied position, opaque.
+/// The name of the row with the last applied Raft position, as the consensus layer encoded it.
 pub(crate) const POSITION: &str = "position";
-/// Last membership, opaque.
+/// The name of the row with the last applied Raft membership, as the consensus layer encoded it.
 pub(crate) const MEMBERSHIP: &str = "membership";
-/// Logical time, u64 of microseconds.
+/// The name of the row with the logical time, a `u64` of microseconds since the Unix epoch.
 pub(crate) const TIME: &str = "time";
-/// Next ordinal, u64.
+/// The name of the row with the next unassigned minion ordinal, a `u64`.
 pub(crate) const NEXT_ORDINAL: &str = "next_ordinal";
-/// Next master id, u64.
+/// The name of the row with the next unassigned master id, a `u64`.
 pub(crate) const NEXT_MASTER: &str = "next_master";
-/// Bytes of the orphans that are kept, u64.
+/// The name of the row with the total size in bytes of the stored returns for unknown jobs, a
+/// `u64`.
 pub(crate) const ORPHANS_BYTES: &str = "orphans_bytes";
-/// Newest jid, 16 bytes.
+/// The name of the row with the highest jid so far, which has 16 bytes.
 pub(crate) const NEWEST_JOB: &str = "newest_job";
 const SETTINGS: &str = "settings";
 const CA: &str = "ca";
@@ -45,12 +48,13 @@ const AUDIT: &str = "audit";
 const CA_CUSTODY: &str = "ca_custody";
 const PLAN: &str = "plan";
 
-/// The cluster and its certificate authority.
+/// The cluster's id and the public data of its certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CaRow {
     pub(crate) cluster: ClusterId,
     pub(crate) public_key: PublicKey,
-    /// What the state secret in force opens.
+    /// A value encrypted with the current state secret. A master checks its copy of the secret by
+    /// decrypting this value.
     #[serde(with = "serde_bytes")]
     pub(crate) secret_check: Vec<u8>,
     pub(crate) certificate_pem: String,
@@ -74,12 +78,14 @@ impl Encoded for MasterListRow {
     const KIND: u8 = 76;
 }
 
-/// Which state secret is in force, and which one is to be.
+/// The rotation status of the state secret, which all masters share.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SecretsRow {
+    /// The version number of the current secret.
     pub(crate) epoch: u64,
+    /// The version number that rotation should reach. A rotation is due while this exceeds `epoch`.
     pub(crate) wanted: u64,
-    /// The secret that is being handed out.
+    /// The commitment to the next secret, while that secret is being distributed to the masters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) drawn: Option<crate::secret::DrawnSecret>,
 }
@@ -88,7 +94,7 @@ impl Encoded for SecretsRow {
     const KIND: u8 = 79;
 }
 
-/// The master list that waits to be signed, if one does.
+/// The planned master list that is waiting to be signed by the cluster's CA, if any.
 #[derive(Serialize, Deserialize)]
 struct PlanRow(Option<MasterList>);
 
@@ -96,19 +102,21 @@ impl Encoded for PlanRow {
     const KIND: u8 = 85;
 }
 
-/// Checks a row of this table by its name.
+/// Checks that `row` is a valid value for the row `name` of the `Meta` table.
+///
+/// Fails if the name is unknown or the value cannot be decoded.
 pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
     let name = std::str::from_utf8(name).map_err(|_| super::bad_key(Table::Meta))?;
     match name {
         APPLIED | TIME | NEXT_ORDINAL | NEXT_MASTER | ORPHANS_BYTES | LEVEL => {
             parse_number(name, row).map(drop)
         }
-        // The caller of apply encodes these two and decodes them.
+        // These two are opaque here. The consensus layer encodes and decodes them.
         POSITION | MEMBERSHIP => Ok(()),
         CHAIN if row.len() == 32 => Ok(()),
         CHAIN => Err(StoreError::corrupt("the state's chain hash", "it does not have 32 bytes")),
         CHECKS => chain::parse_checks(row).map(drop),
-        // Any position is one to go on from.
+        // The scrub can continue from any position.
         SCRUB => Ok(()),
         NEWEST_JOB => parse_jid(row).map(drop),
         SETTINGS => super::decode::<SettingsRow>(Table::Meta, row).map(drop),
@@ -123,8 +131,9 @@ pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
 }
 
 fn parse_number(name: &str, row: &[u8]) -> Result<u64, StoreError> {
-    let wrong = |_| StoreError::corrupt(format!("the counter {name}"), "it does not have 8 bytes");
-    row.try_into().map(u64::from_be_bytes).map_err(wrong)
+    let corrupt =
+        |_| StoreError::corrupt(format!("the counter {name}"), "it does not have 8 bytes");
+    row.try_into().map(u64::from_be_bytes).map_err(corrupt)
 }
 
 fn parse_jid(row: &[u8]) -> Result<JobId, StoreError> {
@@ -138,90 +147,117 @@ fn key(name: &str) -> Key {
     super::key(&[name.as_bytes()])
 }
 
+/// Returns the raw value of the row `name`, or `None` if it was never written.
+///
+/// Fails if the table cannot be read.
 pub(crate) fn bytes(read: &impl Read, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
     read.get(Table::Meta, &key(name))
 }
 
-pub(crate) fn put_bytes(over: &mut Overlay, name: &str, value: &[u8]) {
-    over.put(Table::Meta, key(name), value);
+pub(crate) fn put_bytes(overlay: &mut Overlay, name: &str, value: &[u8]) {
+    overlay.put(Table::Meta, key(name), value);
 }
 
-/// A counter; `None` if it was never written.
+/// Returns the number in the row `name`, or `None` if it was never written.
+///
+/// Fails if the row cannot be read or is not 8 bytes long.
 pub(crate) fn number(read: &impl Read, name: &str) -> Result<Option<u64>, StoreError> {
     bytes(read, name)?.map(|row| parse_number(name, &row)).transpose()
 }
 
-pub(crate) fn put_number(over: &mut Overlay, name: &str, value: u64) {
-    put_bytes(over, name, &value.to_be_bytes());
+pub(crate) fn put_number(overlay: &mut Overlay, name: &str, value: u64) {
+    put_bytes(overlay, name, &value.to_be_bytes());
 }
 
+/// Returns the highest jid so far, or `None` if no job was ever opened.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn newest_job(read: &impl Read) -> Result<Option<JobId>, StoreError> {
     bytes(read, NEWEST_JOB)?.map(|row| parse_jid(&row)).transpose()
 }
 
+/// Returns the cluster's settings, or the defaults if they were never changed.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn settings(read: &impl Read) -> Result<Settings, StoreError> {
     let row: Option<SettingsRow> = super::get(read, Table::Meta, &key(SETTINGS))?;
     Ok(row.map(|row| row.0).unwrap_or_default())
 }
 
-pub(crate) fn put_settings(over: &mut Overlay, settings: &Settings) {
-    over.put(Table::Meta, key(SETTINGS), saltern_wire::encode(&SettingsRow(settings.clone())));
+pub(crate) fn put_settings(overlay: &mut Overlay, settings: &Settings) {
+    overlay.put(Table::Meta, key(SETTINGS), saltern_wire::encode(&SettingsRow(settings.clone())));
 }
 
+/// Returns the cluster's id and CA, or `None` before the cluster is bootstrapped.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn ca(read: &impl Read) -> Result<Option<CaRow>, StoreError> {
     super::get(read, Table::Meta, &key(CA))
 }
 
-pub(crate) fn put_ca(over: &mut Overlay, row: &CaRow) {
-    over.put(Table::Meta, key(CA), saltern_wire::encode(row));
+pub(crate) fn put_ca(overlay: &mut Overlay, row: &CaRow) {
+    overlay.put(Table::Meta, key(CA), saltern_wire::encode(row));
 }
 
+/// Returns the current signed master list, or `None` before the cluster is bootstrapped.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn master_list(read: &impl Read) -> Result<Option<Signed<MasterList>>, StoreError> {
     let row: Option<MasterListRow> = super::get(read, Table::Meta, &key(MASTER_LIST))?;
     Ok(row.map(|row| row.0))
 }
 
-pub(crate) fn put_master_list(over: &mut Overlay, master_list: &Signed<MasterList>) {
-    over.put(
+pub(crate) fn put_master_list(overlay: &mut Overlay, master_list: &Signed<MasterList>) {
+    overlay.put(
         Table::Meta,
         key(MASTER_LIST),
         saltern_wire::encode(&MasterListRow(master_list.clone())),
     );
 }
 
-/// The state secret's number; 0 and nothing wanted in a cluster that never changed it.
+/// Returns the rotation status of the state secret. In a cluster that has never rotated it, the
+/// epoch is 0 and no rotation is due.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn secrets(read: &impl Read) -> Result<SecretsRow, StoreError> {
     Ok(super::get(read, Table::Meta, &key(SECRETS))?.unwrap_or_default())
 }
 
-pub(crate) fn put_secrets(over: &mut Overlay, row: SecretsRow) {
-    over.put(Table::Meta, key(SECRETS), saltern_wire::encode(&row));
+pub(crate) fn put_secrets(overlay: &mut Overlay, row: SecretsRow) {
+    overlay.put(Table::Meta, key(SECRETS), saltern_wire::encode(&row));
 }
 
-/// Who holds the CA's key; `None` before the cluster was bootstrapped.
+/// Returns the record of which masters hold the CA's key, or `None` before the cluster is
+/// bootstrapped.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn ca_custody(read: &impl Read) -> Result<Option<Custody>, StoreError> {
     super::get(read, Table::Meta, &key(CA_CUSTODY))
 }
 
-pub(crate) fn put_ca_custody(over: &mut Overlay, row: &Custody) {
-    over.put(Table::Meta, key(CA_CUSTODY), saltern_wire::encode(row));
+pub(crate) fn put_ca_custody(overlay: &mut Overlay, row: &Custody) {
+    overlay.put(Table::Meta, key(CA_CUSTODY), saltern_wire::encode(row));
 }
 
-/// The master list that waits to be signed.
+/// Returns the planned master list that is waiting to be signed, if any.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn plan(read: &impl Read) -> Result<Option<MasterList>, StoreError> {
     let row: Option<PlanRow> = super::get(read, Table::Meta, &key(PLAN))?;
     Ok(row.and_then(|row| row.0))
 }
 
-pub(crate) fn put_plan(over: &mut Overlay, master_list: Option<&MasterList>) {
-    over.put(Table::Meta, key(PLAN), saltern_wire::encode(&PlanRow(master_list.cloned())));
+pub(crate) fn put_plan(overlay: &mut Overlay, master_list: Option<&MasterList>) {
+    overlay.put(Table::Meta, key(PLAN), saltern_wire::encode(&PlanRow(master_list.cloned())));
 }
 
-/// Where the audit log begins and ends; `None` before its first entry.
+/// Returns the bounds and the latest hash of the audit log, or `None` before its first entry.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn audit(read: &impl Read) -> Result<Option<AuditHead>, StoreError> {
     super::get(read, Table::Meta, &key(AUDIT))
 }
 
-pub(crate) fn put_audit(over: &mut Overlay, head: &AuditHead) {
-    over.put(Table::Meta, key(AUDIT), saltern_wire::encode(head));
+pub(crate) fn put_audit(overlay: &mut Overlay, head: &AuditHead) {
+    overlay.put(Table::Meta, key(AUDIT), saltern_wire::encode(head));
 }

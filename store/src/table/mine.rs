@@ -1,4 +1,4 @@
-//! Mine values: the newest per minion and function, tombstones included.
+//! The rows of Salt's mine: the newest value, or a tombstone, for each minion and function.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, Span, Table};
@@ -8,11 +8,11 @@ use saltern_wire::mine::MineStamp;
 use saltern_wire::{Ordinal, Value};
 use serde::{Deserialize, Serialize};
 
-/// The newest report.
+/// The newest mine value that a minion has reported for one function.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct MineRow<V = Value> {
     pub(crate) stamp: MineStamp,
-    /// `None` is a tombstone.
+    /// The value, or `None` for a tombstone that marks a deleted value.
     pub(crate) value: Option<V>,
 }
 
@@ -24,6 +24,9 @@ fn key(ordinal: Ordinal, function: &str) -> Key {
     super::key(&[&ordinal.0.to_be_bytes(), function.as_bytes()])
 }
 
+/// Returns a minion's mine value or tombstone for `function`, or `None` if there is neither.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn get(
     read: &impl Read,
     ordinal: Ordinal,
@@ -32,7 +35,10 @@ pub(crate) fn get(
     super::get(read, Table::Mine, &key(ordinal, function))
 }
 
-/// The stamp of the newest report, without building its value.
+/// Returns the stamp of a minion's mine value for `function`, without decoding the value. Returns
+/// `None` if there is no row.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn stamp(
     read: &impl Read,
     ordinal: Ordinal,
@@ -49,22 +55,27 @@ pub(crate) fn stamp(
     Ok(super::get::<Stamped>(read, Table::Mine, &key(ordinal, function))?.map(|row| row.stamp))
 }
 
-/// A row for [`put`], made without a copy of the value.
+/// Encodes a mine row for [`put`] without cloning `value`. `None` gives a tombstone.
 pub(crate) fn encode(stamp: MineStamp, value: Option<&Value>) -> Vec<u8> {
     saltern_wire::codec::encode_as::<MineRow>(&MineRow { stamp, value })
 }
 
-pub(crate) fn put(over: &mut Overlay, ordinal: Ordinal, function: &str, row: Vec<u8>) {
-    over.put(Table::Mine, key(ordinal, function), row);
+pub(crate) fn put(overlay: &mut Overlay, ordinal: Ordinal, function: &str, row: Vec<u8>) {
+    overlay.put(Table::Mine, key(ordinal, function), row);
 }
 
-/// How many functions of a minion are held, tombstones included, counted up to `limit`.
+/// Returns the number of a minion's mine functions including tombstones, but at most `limit`.
+///
+/// Fails if the table cannot be read.
 pub(crate) fn count(read: &impl Read, ordinal: Ordinal, limit: usize) -> Result<usize, StoreError> {
     let span = Span::prefix(super::key(&[&ordinal.0.to_be_bytes()]));
     Ok(read.scan(Table::Mine, &span, Direction::Forward, limit)?.len())
 }
 
-/// Everything a minion has reported, by function.
+/// Returns all mine rows of a minion including tombstones, each with its function's name, ordered
+/// by that name.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn of(read: &impl Read, ordinal: Ordinal) -> Result<Vec<(String, MineRow)>, StoreError> {
     let span = Span::prefix(super::key(&[&ordinal.0.to_be_bytes()]));
     let rows = read.scan(Table::Mine, &span, Direction::Forward, usize::MAX)?;
@@ -75,6 +86,7 @@ pub(crate) fn of(read: &impl Read, ordinal: Ordinal) -> Result<Vec<(String, Mine
     rows.iter().map(parse).collect()
 }
 
-pub(crate) fn delete(over: &mut Overlay, ordinal: Ordinal) {
-    over.delete_range(Table::Mine, Span::prefix(super::key(&[&ordinal.0.to_be_bytes()])));
+/// Deletes all mine rows of a minion.
+pub(crate) fn delete(overlay: &mut Overlay, ordinal: Ordinal) {
+    overlay.delete_range(Table::Mine, Span::prefix(super::key(&[&ordinal.0.to_be_bytes()])));
 }

@@ -1,5 +1,5 @@
-//! The names behind ordinals. Kept for ever: returns name their minions by ordinal and outlive the
-//! keys.
+//! The rows that map ordinals to minion ids. They are never deleted, because returns refer to
+//! minions by ordinal and outlive the minions' keys.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Span, Table};
@@ -8,10 +8,11 @@ use saltern_wire::codec::Encoded;
 use saltern_wire::{LogicalTime, MinionId, Ordinal};
 use serde::{Deserialize, Serialize};
 
-/// One ordinal.
+/// The minion to which an ordinal was assigned.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct MinionRow {
     pub(crate) minion: MinionId,
+    /// The logical time at which the ordinal was assigned.
     pub(crate) numbered: LogicalTime,
 }
 
@@ -19,11 +20,13 @@ impl Encoded for MinionRow {
     const KIND: u8 = 75;
 }
 
-pub(crate) fn put(over: &mut Overlay, ordinal: Ordinal, row: &MinionRow) {
-    over.put(Table::Minions, super::key(&[&ordinal.0.to_be_bytes()]), saltern_wire::encode(row));
+pub(crate) fn put(overlay: &mut Overlay, ordinal: Ordinal, row: &MinionRow) {
+    overlay.put(Table::Minions, super::key(&[&ordinal.0.to_be_bytes()]), saltern_wire::encode(row));
 }
 
-/// Every ordinal ever given, in order.
+/// Returns every ordinal that was ever assigned with its minion id, in ascending order.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Vec<(Ordinal, MinionId)>, StoreError> {
     let rows = read.scan(Table::Minions, &Span::all(), Direction::Forward, usize::MAX)?;
     let parse = |(key, row): &(Vec<u8>, Vec<u8>)| {

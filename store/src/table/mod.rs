@@ -1,15 +1,18 @@
-//! How records become rows: keys and values of every table. One record family per file.
+//! The encoding of records as table rows. Each submodule defines the keys and values of one family
+//! of records, with functions to read and write them.
 //!
-//! Every key begins with the shard (u16, big endian, 0 for now): a second Raft group is then a
-//! migration and not a rewrite. Numbers in keys are big endian, so that the order of the bytes is
-//! the order of the numbers; texts in the middle of a key end with a zero byte, which no name
-//! contains. Values are records in the envelope of [`saltern_wire::codec`].
+//! Every key begins with the shard number, a big-endian `u16` that is always 0 for now. Adding a
+//! second Raft group will thus need only a migration. The rest of a key is called its *subject*.
+//! Numbers in keys are big-endian, so that byte order equals numeric order. A string in the middle
+//! of a key ends with a zero byte, which no name contains. Values are records in the envelope of
+//! [`saltern_wire::codec`].
 //!
-//! Kinds of records, append only: 60 proposal · 61 key · 62 facts · 63 job · 64 job end · 65 return
-//! · 66 assembly · 67 orphan · 68 mine · 69 master · 70 token · 71 request · 72 CA · 73 settings ·
-//! 74 snapshot manifest · 75 minion · 76 master list · 77 durable mark · 79 state secrets · 78 API
-//! token · 83 audit entry · 84 head of the audit log · 100 environment · 115 enrolment · 111 secret
-//! · 112 labels · 113 last change of secrets.
+//! Each type of record has a persisted kind number. New numbers may be added, but existing ones
+//! must never change: 60 proposal, 61 key, 62 facts, 63 job, 64 job end, 65 return, 66 assembly, 67
+//! job status, 68 mine, 69 master, 70 join token, 71 request, 72 CA, 73 settings, 74 snapshot
+//! manifest, 75 minion, 76 master list, 77 durable mark, 78 API token, 79 state secrets, 83 audit
+//! entry, 84 head of the audit log, 85 planned master list, 100 environment, 111 secret, 112
+//! labels, 113 last change of secrets, 115 enrolment.
 
 pub(crate) mod access;
 pub(crate) mod audit;
@@ -38,10 +41,10 @@ use crate::kv::{Key, Table};
 use crate::table::overlay::Read;
 use saltern_wire::codec::Encoded;
 
-/// The only shard there is.
+/// The shard number that prefixes every key. There is only one shard so far.
 const SHARD: [u8; 2] = 0u16.to_be_bytes();
 
-/// A key: the shard and then `parts`.
+/// Builds a row key from the shard prefix followed by `parts`.
 pub(crate) fn key(parts: &[&[u8]]) -> Key {
     let mut key = Key::from(SHARD.as_slice());
     for part in parts {
@@ -50,12 +53,14 @@ pub(crate) fn key(parts: &[&[u8]]) -> Key {
     key
 }
 
-/// What stands in a key behind the shard.
+/// Returns the subject of `key`, which is everything after the shard prefix.
 pub(crate) fn subject(key: &[u8]) -> &[u8] {
     key.get(SHARD.len()..).unwrap_or_default()
 }
 
-/// Reads and decodes one row.
+/// Reads and decodes the row with `key`. Returns `None` if there is no such row.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn get<T: Encoded>(
     read: &impl Read,
     table: Table,
@@ -64,29 +69,33 @@ pub(crate) fn get<T: Encoded>(
     read.get(table, key)?.map(|row| decode(table, &row)).transpose()
 }
 
-/// Decodes a row of `table`.
+/// Decodes the value of a row from `table`.
+///
+/// Fails if the value is corrupt or a newer build wrote it.
 pub(crate) fn decode<T: Encoded>(table: Table, row: &[u8]) -> Result<T, StoreError> {
     saltern_wire::decode(row).map_err(|error| {
         StoreError::undecoded(format!("a row of the table {}", table.name()), &error)
     })
 }
 
-/// A key of `table` that does not have its shape.
+/// Returns the corruption error for a malformed key in `table`.
 pub(crate) fn bad_key(table: Table) -> StoreError {
     StoreError::corrupt(format!("a key of the table {}", table.name()), "it has the wrong shape")
 }
 
-/// Key of a log entry.
+/// Returns the row key of the log entry at `index`.
 pub(crate) fn log_key(index: u64) -> Key {
     key(&[&index.to_be_bytes()])
 }
 
-/// Above every log entry.
+/// Returns a key that is greater than the key of every log entry.
 pub(crate) fn log_end() -> Key {
     key(&[&[u8::MAX; 9]])
 }
 
-/// The inverse of [`log_key`].
+/// Returns the log index in a key built by [`log_key`].
+///
+/// Fails with [`StoreError::Corrupt`] if the key has the wrong length.
 pub(crate) fn log_index(key: &[u8]) -> Result<u64, StoreError> {
     let bytes = subject(key)
         .try_into()

@@ -1,5 +1,7 @@
-//! Changes that are not written yet, over the instance they will be written to: later commands of
-//! one call see earlier ones.
+//! A buffer of row changes, layered over the stored tables.
+//!
+//! The state machine applies several commands before it writes their changes as one batch. Reading
+//! through the overlay lets each command see the changes of the earlier ones.
 
 use crate::error::StoreError;
 use crate::kv::{Batch, Direction, Key, Kv, Row, Span, Table, Visit};
@@ -9,12 +11,17 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-/// Reading rows, whether they are written already or not.
+/// Read access to table rows, either directly in a database instance or through an [`Overlay`] of
+/// buffered changes.
 pub(crate) trait Read {
-    /// The value of `key`.
+    /// Returns the value of `key` in `table`, or `None` if there is no such row.
+    ///
+    /// Fails if the storage engine cannot read the row.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Calls `visit` with each row of `span`.
+    /// Calls `visit` with each row of `table` whose key is in `span`, in the order `direction`.
+    ///
+    /// Fails if the storage engine cannot read the rows.
     fn visit(
         &self,
         table: Table,
@@ -23,7 +30,9 @@ pub(crate) trait Read {
         visit: Visit<'_>,
     ) -> Result<(), StoreError>;
 
-    /// Up to `limit` rows of `span`.
+    /// Returns up to `limit` rows of `table` whose keys are in `span`, in the order `direction`.
+    ///
+    /// Fails if the storage engine cannot read the rows.
     fn scan(
         &self,
         table: Table,
@@ -60,17 +69,22 @@ impl Read for Arc<dyn Kv> {
     }
 }
 
-/// The changes of one call of apply. What it becomes in the end depends only on the changes, not on
-/// their order in time.
+/// The key and the new value of a changed row. A value of `None` marks a deleted row.
+type BufferedRow<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// The buffered row changes of one apply call, layered over the stored tables.
+///
+/// Rows are written in key order, so the resulting batch does not depend on the order in which
+/// different rows were changed.
 pub(crate) struct Overlay {
     base: Arc<dyn Kv>,
-    /// What the current entry has changed so far.
+    /// The running hash of the changes that the current log entry has made.
     pub(crate) trace: Trace,
-    /// From where on there is something in the timeline.
+    /// The times at which scans of the timeline can start, for each kind of timer.
     pub(crate) horizons: Horizons,
-    /// Per table: rows put, or `None` for rows deleted.
+    /// The changed rows of each table. `None` marks a deleted row.
     rows: BTreeMap<Table, BTreeMap<Key, Option<Vec<u8>>>>,
-    /// Ranges of the base that are gone. Rows put later stand in `rows`.
+    /// The key ranges that are deleted from `base`. Rows inserted there afterwards are in `rows`.
     cleared: Vec<(Table, Span)>,
 }
 
@@ -96,11 +110,13 @@ impl Overlay {
         self.cleared.push((table, span));
     }
 
-    /// Everything as one batch: cleared ranges first, then rows in order.
+    /// Converts the buffered changes into a batch. Range deletions come first, followed by the
+    /// changed rows in key order.
     pub(crate) fn into_batch(self) -> Batch {
         let mut batch = Batch::default();
         for (table, span) in self.cleared {
-            // Every range of ours is a prefix of a shard's keys and therefore has an end.
+            // All keys begin with the shard prefix, so every range that is deleted has an upper
+            // bound.
             if let Some(end) = span.end {
                 batch.delete_range(table, span.start, end);
             }
@@ -118,18 +134,21 @@ impl Overlay {
         batch
     }
 
+    /// Returns whether a buffered range deletion covers `key`.
     fn is_cleared(&self, table: Table, key: &[u8]) -> bool {
-        self.cleared.iter().any(|(found, span)| *found == table && span.contains(key))
+        self.cleared.iter().any(|(range_table, span)| *range_table == table && span.contains(key))
     }
 
-    /// Our own rows of `span`, in `direction`, as far as they are asked for: there may be
-    /// thousands, and one is looked for.
+    /// Iterates over the buffered rows in `span`, in the order `direction`. A value of `None` marks
+    /// a deleted row.
+    ///
+    /// The iterator is lazy, because there may be thousands of rows when the caller needs only one.
     fn own<'a>(
         &'a self,
         table: Table,
         span: &'a Span,
         direction: Direction,
-    ) -> Box<dyn Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + 'a> {
+    ) -> Box<dyn Iterator<Item = BufferedRow<'a>> + 'a> {
         let Some(rows) = self.rows.get(&table) else { return Box::new(std::iter::empty()) };
         let end = match &span.end {
             Some(end) if *end <= span.start => return Box::new(std::iter::empty()),
@@ -163,24 +182,29 @@ impl Read for Overlay {
         direction: Direction,
         visit: Visit<'_>,
     ) -> Result<(), StoreError> {
-        let mut own = self.own(table, span, direction).peekable();
+        // Merge two sorted sequences: the stored rows and the buffered changes.
+        let mut buffered = self.own(table, span, direction).peekable();
         let mut flow = ControlFlow::Continue(());
         self.base.visit(table, span, direction, &mut |key, value| {
-            let comes_first = |mine: &[u8]| match direction {
-                Direction::Forward => mine < key,
-                Direction::Backward => mine > key,
+            let comes_first = |buffered_key: &[u8]| match direction {
+                Direction::Forward => buffered_key < key,
+                Direction::Backward => buffered_key > key,
             };
 
-            while let Some((mine, change)) = own.next_if(|(mine, _)| comes_first(mine)) {
+            // First visit the buffered rows that come before this stored row.
+            while let Some((buffered_key, change)) =
+                buffered.next_if(|(buffered_key, _)| comes_first(buffered_key))
+            {
                 if let Some(change) = change {
-                    flow = visit(mine, change);
+                    flow = visit(buffered_key, change);
                     if flow.is_break() {
                         return flow;
                     }
                 }
             }
 
-            let replaced = own.next_if(|(mine, _)| *mine == key);
+            // Then visit the stored row, unless a buffered change replaces or deletes it.
+            let replaced = buffered.next_if(|(buffered_key, _)| *buffered_key == key);
             flow = match replaced {
                 Some((_, Some(change))) => visit(key, change),
                 Some((_, None)) => ControlFlow::Continue(()),
@@ -195,9 +219,10 @@ impl Read for Overlay {
             return Ok(());
         }
 
-        for (mine, change) in own {
+        // Finally visit the buffered rows that come after the last stored row.
+        for (buffered_key, change) in buffered {
             if let Some(change) = change
-                && visit(mine, change).is_break()
+                && visit(buffered_key, change).is_break()
             {
                 return Ok(());
             }
@@ -214,8 +239,8 @@ mod tests {
     use crate::kv::memory::MemoryEngine;
     use std::path::Path;
 
-    fn keys(over: &Overlay, span: &Span, direction: Direction) -> Vec<u8> {
-        let rows = over.scan(Table::Meta, span, direction, usize::MAX).expect("memory");
+    fn keys(overlay: &Overlay, span: &Span, direction: Direction) -> Vec<u8> {
+        let rows = overlay.scan(Table::Meta, span, direction, usize::MAX).expect("memory");
         rows.into_iter().map(|(key, _)| key[0]).collect()
     }
 
@@ -228,25 +253,31 @@ mod tests {
         }
 
         kv.write(batch).expect("writes");
-        let mut over = Overlay::new(kv.clone(), Horizons::default());
-        over.put(Table::Meta, [4][..].into(), [40]);
-        over.put(Table::Meta, [5][..].into(), [50]);
-        over.delete(Table::Meta, [1][..].into());
-        over.put(Table::Meta, [8][..].into(), [80]);
-        over.delete_range(Table::Meta, Span::between([7], [9]));
-        over.put(Table::Meta, [7][..].into(), [70]);
-        assert_eq!(keys(&over, &Span::all(), Direction::Forward), [3, 4, 5, 7, 9]);
-        assert_eq!(keys(&over, &Span::all(), Direction::Backward), [9, 7, 5, 4, 3]);
-        assert_eq!(keys(&over, &Span::between([4], [9]), Direction::Backward), [7, 5, 4]);
-        assert_eq!(over.get(Table::Meta, &[7]).expect("memory"), Some(vec![70]));
-        assert_eq!(over.get(Table::Meta, &[8]).expect("memory"), None);
 
-        let expect =
-            over.scan(Table::Meta, &Span::all(), Direction::Forward, usize::MAX).expect("memory");
-        kv.write(over.into_batch()).expect("writes");
+        // Insert, replace and delete rows in the overlay. Key 7 is inserted again after its range
+        // was deleted.
+        let mut overlay = Overlay::new(kv.clone(), Horizons::default());
+        overlay.put(Table::Meta, [4][..].into(), [40]);
+        overlay.put(Table::Meta, [5][..].into(), [50]);
+        overlay.delete(Table::Meta, [1][..].into());
+        overlay.put(Table::Meta, [8][..].into(), [80]);
+        overlay.delete_range(Table::Meta, Span::between([7], [9]));
+        overlay.put(Table::Meta, [7][..].into(), [70]);
+
+        assert_eq!(keys(&overlay, &Span::all(), Direction::Forward), [3, 4, 5, 7, 9]);
+        assert_eq!(keys(&overlay, &Span::all(), Direction::Backward), [9, 7, 5, 4, 3]);
+        assert_eq!(keys(&overlay, &Span::between([4], [9]), Direction::Backward), [7, 5, 4]);
+        assert_eq!(overlay.get(Table::Meta, &[7]).expect("memory"), Some(vec![70]));
+        assert_eq!(overlay.get(Table::Meta, &[8]).expect("memory"), None);
+
+        // Writing the batch gives the same rows that the overlay showed.
+        let expected = overlay
+            .scan(Table::Meta, &Span::all(), Direction::Forward, usize::MAX)
+            .expect("memory");
+        kv.write(overlay.into_batch()).expect("writes");
         assert_eq!(
             kv.scan(Table::Meta, &Span::all(), Direction::Forward, 99).expect("memory"),
-            expect
+            expected
         );
     }
 }

@@ -1,5 +1,7 @@
-//! Labels by ordinal, so that a machine that enrols under a former id inherits none; secrets by
-//! name; and when secrets last changed.
+//! The rows of minion labels and pillar secrets, and the time of the last change to a secret.
+//!
+//! Labels are keyed by ordinal, so a machine that enrols under a former minion's id does not
+//! inherit its labels. Secrets are keyed by name.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, Span, Table};
@@ -10,9 +12,11 @@ use saltern_wire::pillar::Labels;
 use saltern_wire::{LogicalTime, Ordinal};
 use serde::{Deserialize, Serialize};
 
-/// What the keys of each family begin with.
+/// The tag byte with which the keys of label rows begin, after the shard prefix.
 const LABELS: u8 = b'l';
+/// The tag byte with which the keys of secrets begin.
 const SECRET: u8 = b's';
+/// The tag byte that is the key of the row with the time of the last change to a secret.
 const CHANGED: u8 = b'c';
 
 #[derive(Serialize, Deserialize)]
@@ -29,7 +33,10 @@ impl Encoded for ChangedRow {
     const KIND: u8 = 113;
 }
 
-/// Checks a row by what stands in its key behind the shard.
+/// Checks that `row` is a valid value for `subject`, a key of the pillar table without its shard
+/// prefix.
+///
+/// Fails if the key is malformed or the value cannot be decoded.
 pub(crate) fn check(subject: &[u8], row: &[u8]) -> Result<(), StoreError> {
     match subject {
         [LABELS, _, _, _, _] => super::decode::<LabelsRow>(Table::Pillar, row).map(drop),
@@ -43,10 +50,16 @@ fn key(family: u8, subject: &[u8]) -> Key {
     super::key(&[&[family], subject])
 }
 
+/// Returns a minion's labels, which are empty if none were ever set.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn labels(read: &impl Read, ordinal: Ordinal) -> Result<Labels, StoreError> {
     Ok(labels_if_any(read, ordinal)?.unwrap_or_default())
 }
 
+/// Returns a minion's labels, or `None` if none were ever set.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn labels_if_any(
     read: &impl Read,
     ordinal: Ordinal,
@@ -56,45 +69,54 @@ pub(crate) fn labels_if_any(
     Ok(row.map(|row| row.0))
 }
 
-pub(crate) fn put_labels(over: &mut Overlay, ordinal: Ordinal, labels: Labels) {
-    over.put(
+pub(crate) fn put_labels(overlay: &mut Overlay, ordinal: Ordinal, labels: Labels) {
+    overlay.put(
         Table::Pillar,
         key(LABELS, &ordinal.0.to_be_bytes()),
         saltern_wire::encode(&LabelsRow(labels)),
     );
 }
 
-pub(crate) fn delete_labels(over: &mut Overlay, ordinal: Ordinal) {
-    over.delete(Table::Pillar, key(LABELS, &ordinal.0.to_be_bytes()));
+pub(crate) fn delete_labels(overlay: &mut Overlay, ordinal: Ordinal) {
+    overlay.delete(Table::Pillar, key(LABELS, &ordinal.0.to_be_bytes()));
 }
 
+/// Returns the encrypted pillar secret `name`, or `None` if there is none.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn secret(read: &impl Read, name: &str) -> Result<Option<SealedSecret>, StoreError> {
     super::get(read, Table::Pillar, &key(SECRET, name.as_bytes()))
 }
 
-/// All secrets, by name.
+/// Returns all encrypted pillar secrets, ordered by name.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn secrets(read: &impl Read) -> Result<Vec<SealedSecret>, StoreError> {
     let rows =
         read.scan(Table::Pillar, &Span::prefix(key(SECRET, &[])), Direction::Forward, usize::MAX)?;
     rows.iter().map(|(_, row)| super::decode(Table::Pillar, row)).collect()
 }
 
-/// Writes or deletes a secret.
+/// Stores the pillar secret `name`, or deletes it if `secret` is `None`. Records `time` as the time
+/// of the last change to any secret.
 pub(crate) fn put_secret(
-    over: &mut Overlay,
+    overlay: &mut Overlay,
     name: &str,
     secret: Option<&SealedSecret>,
     time: LogicalTime,
 ) {
     match secret {
         Some(secret) => {
-            over.put(Table::Pillar, key(SECRET, name.as_bytes()), saltern_wire::encode(secret))
+            overlay.put(Table::Pillar, key(SECRET, name.as_bytes()), saltern_wire::encode(secret))
         }
-        None => over.delete(Table::Pillar, key(SECRET, name.as_bytes())),
+        None => overlay.delete(Table::Pillar, key(SECRET, name.as_bytes())),
     }
-    over.put(Table::Pillar, key(CHANGED, &[]), saltern_wire::encode(&ChangedRow(time)));
+    overlay.put(Table::Pillar, key(CHANGED, &[]), saltern_wire::encode(&ChangedRow(time)));
 }
 
+/// Returns the time of the last change to any pillar secret, or `None` if there never was one.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn secrets_changed(read: &impl Read) -> Result<Option<LogicalTime>, StoreError> {
     Ok(super::get::<ChangedRow>(read, Table::Pillar, &key(CHANGED, &[]))?.map(|row| row.0))
 }

@@ -1,4 +1,5 @@
-//! First answers by request id: what makes a retried write harmless.
+//! The stored responses to requests, keyed by request id. A retried write gets the stored response
+//! instead of being executed again.
 
 use crate::command::{Applied, CommandError};
 use crate::error::StoreError;
@@ -8,22 +9,24 @@ use saltern_wire::codec::Encoded;
 use saltern_wire::{JobId, RequestId};
 use serde::{Deserialize, Serialize};
 
-/// The first answer.
+/// The stored response to the first attempt of a request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    /// As it was.
+    /// The complete response.
     Whole(Applied),
-    /// A job was opened. Its record has the minions' names, which are too many to keep twice.
+    /// The response for an opened job, without the list of minions. That list is too large to store
+    /// twice, so it is rebuilt from the job's row.
     Opened(JobId),
 }
 
-/// The first answer and where it was given.
+/// The stored response to a request, with the log index at which the request was applied.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RequestRow {
     pub(crate) answer: Answer,
-    /// Log index of the command that it answered.
+    /// The log index of the command that produced the response.
     pub(crate) revision: u64,
-    /// The digest of the request that was answered ([`RequestId::digest`]).
+    /// The digest of the request ([`RequestId::digest`]), to detect the reuse of its id for a
+    /// different request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) digest: Option<u64>,
 }
@@ -32,8 +35,12 @@ impl Encoded for RequestRow {
     const KIND: u8 = 71;
 }
 
-/// Returns the first answer under this id. If that answered a different request, the row holds a
-/// refusal instead.
+/// Returns the stored response for this request id, or `None` if the id is unknown.
+///
+/// If the id was used for a different request, the response is replaced by the error
+/// `RequestIdReused`.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn get(read: &impl Read, request: RequestId) -> Result<Option<RequestRow>, StoreError> {
     let mut found: Option<RequestRow> =
         super::get(read, Table::Requests, &super::key(&[request.as_bytes()]))?;
@@ -45,11 +52,11 @@ pub(crate) fn get(read: &impl Read, request: RequestId) -> Result<Option<Request
     Ok(found)
 }
 
-pub(crate) fn put(over: &mut Overlay, request: RequestId, row: &RequestRow) {
-    over.put(Table::Requests, super::key(&[request.as_bytes()]), saltern_wire::encode(row));
+pub(crate) fn put(overlay: &mut Overlay, request: RequestId, row: &RequestRow) {
+    overlay.put(Table::Requests, super::key(&[request.as_bytes()]), saltern_wire::encode(row));
 }
 
-/// Forgets the request whose 16 bytes are `subject`.
-pub(crate) fn delete(over: &mut Overlay, subject: &[u8]) {
-    over.delete(Table::Requests, super::key(&[subject]));
+/// Deletes a stored response. `subject` is the 16 bytes of its request id.
+pub(crate) fn delete(overlay: &mut Overlay, subject: &[u8]) {
+    overlay.delete(Table::Requests, super::key(&[subject]));
 }

@@ -1,5 +1,8 @@
-//! What minions returned: whole answers, pieces of long ones, answers that contradict the first,
-//! answers to unknown jobs.
+//! The rows of job returns.
+//!
+//! Besides complete returns, there are the parts of large returns, *conflicts* (returns that differ
+//! from the one already recorded) and *orphans* (returns for unknown jobs). Conflicts and orphans
+//! are stored part by part, and such a stored part is called a *piece*.
 
 use super::timeline::{self, Due};
 use crate::error::StoreError;
@@ -12,20 +15,22 @@ use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What an orphan costs beside its row: its places in the timeline and in the tables' own indexes.
+/// The estimated space that a return for an unknown job takes in addition to its row, in bytes.
+/// This covers its timer and the storage engine's indexes.
 const ORPHAN_OVERHEAD: u64 = 256;
 
-/// A whole answer, or a piece of one that is kept as an orphan or a conflict.
+/// A complete return, or one part of a return that is stored as an orphan or a conflict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReturnRow {
-    /// BLAKE3 of the answer as the minion sent it.
+    /// The BLAKE3 hash of the complete return, as the minion sent it.
     #[serde(with = "serde_bytes")]
     pub(crate) digest: [u8; 32],
-    /// How many parts it came in. More than one: the pieces stand in the table of parts and `body`
-    /// is empty.
+    /// The number of parts in which the return was sent. If a recorded return has several, they are
+    /// in the table of parts and `body` is empty.
     pub(crate) parts: u16,
     #[serde(with = "serde_bytes")]
     pub(crate) body: Vec<u8>,
+    /// The master that proposed the return.
     pub(crate) via: MasterId,
     pub(crate) recorded: LogicalTime,
 }
@@ -34,15 +39,15 @@ impl Encoded for ReturnRow {
     const KIND: u8 = 65;
 }
 
-/// A long answer of which pieces are missing.
+/// The progress of a multi-part return whose parts have not all arrived.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AssemblyRow {
     #[serde(with = "serde_bytes")]
     pub(crate) digest: [u8; 32],
     pub(crate) parts: u16,
-    /// Numbers of the pieces that are there, in order.
+    /// The numbers of the parts that have arrived, in ascending order.
     pub(crate) have: Vec<u16>,
-    /// Their length, in bytes.
+    /// The total length of the parts that have arrived, in bytes.
     pub(crate) bytes: u64,
 }
 
@@ -58,11 +63,15 @@ fn part_key(jid: JobId, ordinal: Ordinal, part: u16) -> Key {
     super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes(), &part.to_be_bytes()])
 }
 
-/// Behind the shard: where one piece of one digest stands among conflicts or orphans.
+/// Returns the key, without the shard prefix, of one part of a return in the table of conflicts or
+/// orphans.
 pub(crate) fn piece_subject(jid: JobId, ordinal: Ordinal, digest: &[u8; 32], part: u16) -> Vec<u8> {
     [jid.to_bytes().as_slice(), &ordinal.0.to_be_bytes(), digest, &part.to_be_bytes()].concat()
 }
 
+/// Returns the recorded return of a minion for a job, or `None` if there is none.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn get(
     read: &impl Read,
     jid: JobId,
@@ -71,11 +80,14 @@ pub(crate) fn get(
     super::get(read, Table::Returns, &key(jid, ordinal))
 }
 
-pub(crate) fn put(over: &mut Overlay, jid: JobId, ordinal: Ordinal, row: &ReturnRow) {
-    over.put(Table::Returns, key(jid, ordinal), saltern_wire::encode(row));
+pub(crate) fn put(overlay: &mut Overlay, jid: JobId, ordinal: Ordinal, row: &ReturnRow) {
+    overlay.put(Table::Returns, key(jid, ordinal), saltern_wire::encode(row));
 }
 
-/// Returns of a job behind `after`, by ordinal.
+/// Returns up to `limit` recorded returns of a job, ordered by minion ordinal and starting after
+/// the ordinal `after`.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn page(
     read: &impl Read,
     jid: JobId,
@@ -94,7 +106,10 @@ pub(crate) fn page(
     rows.iter().map(parse).collect()
 }
 
-/// The record behind a row, with the pieces put together.
+/// Decodes a stored return into a [`ReturnRecord`]. If the return has several parts, they are read
+/// and joined first.
+///
+/// Fails if the parts cannot be read or the return is corrupt.
 pub(crate) fn record(
     read: &impl Read,
     jid: JobId,
@@ -102,7 +117,7 @@ pub(crate) fn record(
     minion: &MinionId,
     row: &ReturnRow,
 ) -> Result<ReturnRecord, StoreError> {
-    let wrong = |cause: &dyn ToString| {
+    let corrupt = |cause: &dyn ToString| {
         StoreError::corrupt(format!("the return of {minion} for {jid}"), cause.to_string())
     };
 
@@ -114,7 +129,7 @@ pub(crate) fn record(
         &row.body
     };
 
-    let outcome: Outcome = saltern_wire::decode(body).map_err(|error| wrong(&error))?;
+    let outcome: Outcome = saltern_wire::decode(body).map_err(|error| corrupt(&error))?;
     Ok(ReturnRecord {
         jid,
         minion: minion.clone(),
@@ -125,6 +140,9 @@ pub(crate) fn record(
     })
 }
 
+/// Returns the progress of a minion's incomplete multi-part return for a job, if there is one.
+///
+/// Fails if the row cannot be read or decoded.
 pub(crate) fn assembly(
     read: &impl Read,
     jid: JobId,
@@ -133,8 +151,9 @@ pub(crate) fn assembly(
     super::get(read, Table::Parts, &key(jid, ordinal))
 }
 
-/// Whose long answers for `jid` lack pieces. An assembly's row stands before its pieces: one look a
-/// minion tells.
+/// Returns the ordinals of the minions that have an incomplete multi-part return for `jid`.
+///
+/// Fails if the table cannot be read or has a malformed key.
 pub(crate) fn incomplete(read: &impl Read, jid: JobId) -> Result<RoaringBitmap, StoreError> {
     let mut found = RoaringBitmap::new();
     let mut span = Span::prefix(super::key(&[&jid.to_bytes()]));
@@ -143,6 +162,8 @@ pub(crate) fn incomplete(read: &impl Read, jid: JobId) -> Result<RoaringBitmap, 
             return Ok(found);
         };
 
+        // An incomplete return has an assembly row, which sorts before its parts. Reading the first
+        // row of each minion is therefore enough.
         let ordinal = super::job::ordinal_of(Table::Parts, &first)?;
         if *first == *key(jid, ordinal) {
             found.insert(ordinal.0);
@@ -152,25 +173,35 @@ pub(crate) fn incomplete(read: &impl Read, jid: JobId) -> Result<RoaringBitmap, 
     }
 }
 
-pub(crate) fn put_assembly(over: &mut Overlay, jid: JobId, ordinal: Ordinal, row: &AssemblyRow) {
-    over.put(Table::Parts, key(jid, ordinal), saltern_wire::encode(row));
+pub(crate) fn put_assembly(overlay: &mut Overlay, jid: JobId, ordinal: Ordinal, row: &AssemblyRow) {
+    overlay.put(Table::Parts, key(jid, ordinal), saltern_wire::encode(row));
 }
 
-/// The assembly is complete: its pieces stay.
-pub(crate) fn delete_assembly(over: &mut Overlay, jid: JobId, ordinal: Ordinal) {
-    over.delete(Table::Parts, key(jid, ordinal));
+/// Deletes the row that tracks a multi-part return's progress, once all parts have arrived. The
+/// parts themselves stay.
+pub(crate) fn delete_assembly(overlay: &mut Overlay, jid: JobId, ordinal: Ordinal) {
+    overlay.delete(Table::Parts, key(jid, ordinal));
 }
 
-pub(crate) fn put_part(over: &mut Overlay, jid: JobId, ordinal: Ordinal, part: u16, body: &[u8]) {
-    over.put(Table::Parts, part_key(jid, ordinal, part), body);
+pub(crate) fn put_part(
+    overlay: &mut Overlay,
+    jid: JobId,
+    ordinal: Ordinal,
+    part: u16,
+    body: &[u8],
+) {
+    overlay.put(Table::Parts, part_key(jid, ordinal, part), body);
 }
 
-/// Removes the assembly and its pieces.
-pub(crate) fn clear_parts(over: &mut Overlay, jid: JobId, ordinal: Ordinal) {
-    over.delete_range(Table::Parts, Span::prefix(key(jid, ordinal)));
+/// Deletes all stored parts of a minion's return for a job, and the row that tracks their progress.
+pub(crate) fn clear_parts(overlay: &mut Overlay, jid: JobId, ordinal: Ordinal) {
+    overlay.delete_range(Table::Parts, Span::prefix(key(jid, ordinal)));
 }
 
-/// The pieces, put together in the order of their numbers.
+/// Returns the concatenation of the stored parts of a minion's return, in the order of their
+/// numbers.
+///
+/// Fails if the table cannot be read.
 pub(crate) fn join(read: &impl Read, jid: JobId, ordinal: Ordinal) -> Result<Vec<u8>, StoreError> {
     let mut span = Span::prefix(key(jid, ordinal));
     span.start = part_key(jid, ordinal, 0).into();
@@ -178,7 +209,10 @@ pub(crate) fn join(read: &impl Read, jid: JobId, ordinal: Ordinal) -> Result<Vec
     Ok(rows.into_iter().flat_map(|(_, body)| body).collect())
 }
 
-/// How many pieces of contradicting answers are kept for this minion and job.
+/// Returns the number of stored parts of conflicting returns for this job and minion, but at most
+/// `limit`.
+///
+/// Fails if the table cannot be read.
 pub(crate) fn conflicts(
     read: &impl Read,
     jid: JobId,
@@ -190,7 +224,10 @@ pub(crate) fn conflicts(
         .len())
 }
 
-/// How long the row of a piece in `table` (conflicts or orphans) is; `None` if there is none.
+/// Returns the size in bytes of the row `subject` in `table`, which is the table of conflicts or
+/// orphans. Returns `None` if there is no such row.
+///
+/// Fails if the table cannot be read.
 pub(crate) fn piece_bytes(
     read: &impl Read,
     table: Table,
@@ -199,35 +236,46 @@ pub(crate) fn piece_bytes(
     Ok(read.get(table, &super::key(&[subject]))?.map(|row| row.len()))
 }
 
-/// What an orphan takes, in bytes; nothing if it is not held.
+/// Returns the space that one stored part of an orphan (a return for an unknown job) takes, in
+/// bytes and including overhead. Returns 0 if the part is not stored.
+///
+/// Fails if the table cannot be read.
 pub(crate) fn orphan_cost(read: &impl Read, subject: &[u8]) -> Result<u64, StoreError> {
     Ok(piece_bytes(read, Table::Orphans, subject)?
         .map_or(0, |bytes| bytes as u64 + ORPHAN_OVERHEAD))
 }
 
-/// The minion that sent an orphan.
+/// Returns the ordinal of the minion that sent the orphaned return identified by `subject`.
+///
+/// Fails if `subject` is malformed.
 pub(crate) fn orphan_sender(subject: &[u8]) -> Result<Ordinal, StoreError> {
     super::job::ordinal_of(Table::Orphans, &super::key(&[subject]))
 }
 
-/// What the orphans of each minion take, in bytes.
+/// Returns the space that each minion's orphans (returns for unknown jobs) take, in bytes.
+///
+/// Fails if the timeline or the orphans cannot be read.
 pub(crate) fn orphans_bytes_by(read: &impl Read) -> Result<BTreeMap<Ordinal, u64>, StoreError> {
-    let mut by = BTreeMap::new();
+    let mut bytes_by_minion = BTreeMap::new();
     for (_, subject) in timeline::all(read, Due::Orphan)? {
-        *by.entry(orphan_sender(&subject)?).or_default() += orphan_cost(read, &subject)?;
+        *bytes_by_minion.entry(orphan_sender(&subject)?).or_default() +=
+            orphan_cost(read, &subject)?;
     }
-    Ok(by)
+    Ok(bytes_by_minion)
 }
 
-pub(crate) fn put_piece(over: &mut Overlay, table: Table, subject: &[u8], row: &ReturnRow) {
-    over.put(table, super::key(&[subject]), saltern_wire::encode(row));
+pub(crate) fn put_piece(overlay: &mut Overlay, table: Table, subject: &[u8], row: &ReturnRow) {
+    overlay.put(table, super::key(&[subject]), saltern_wire::encode(row));
 }
 
-pub(crate) fn delete_piece(over: &mut Overlay, table: Table, subject: &[u8]) {
-    over.delete(table, super::key(&[subject]));
+pub(crate) fn delete_piece(overlay: &mut Overlay, table: Table, subject: &[u8]) {
+    overlay.delete(table, super::key(&[subject]));
 }
 
-/// Pieces of `jid` in `table` (conflicts or orphans): ordinal, part number, row.
+/// Returns up to `limit` stored parts for the job `jid` from `table`, which is the table of
+/// conflicts or orphans. Each item is the minion's ordinal, the part's number and the row.
+///
+/// Fails if a row cannot be read or decoded.
 pub(crate) fn pieces(
     read: &impl Read,
     table: Table,

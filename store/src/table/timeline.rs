@@ -1,48 +1,60 @@
-//! What is due when: one row per thing that ends by itself, ordered by kind and time, so that a
-//! tick finds what is due without looking at anything else.
+//! The timeline, which is the table of the state machine's timers.
 //!
-//! What was deleted stays in the storage engine's files for a while, and a seek to the first row of
-//! a kind would step over all of it each time. [`Horizons`] remember where the live rows begin.
+//! Everything that expires has one row. The row's key consists of the timer's kind, a time, and a
+//! *subject* that identifies the expiring item. A tick thus finds the due timers of each kind
+//! without reading anything else.
+//!
+//! Deleted rows stay in the storage engine's files for a while, and every seek to the first row of
+//! a kind would have to step over them. [`Horizons`] avoids that by remembering where the live rows
+//! begin.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Key, Span, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::LogicalTime;
 
-/// What is due. Codes are persisted: append only.
+/// The kind of a timer in the timeline. Each kind has a persisted code, so kinds may be added but
+/// never renumbered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Due {
-    /// A pending key, by the time it was submitted. Subject: the minion id.
+    /// The expiry of a pending minion key, counted from its submission. The subject is the minion
+    /// id.
     PendingKey,
-    /// A denied key, by the time it was submitted. Subject: see [`super::key::denied_subject`].
+    /// The expiry of a denied minion key, counted from its submission. The subject is built by
+    /// [`super::key::denied_subject`].
     DeniedKey,
-    /// The end of acceptance of an open job. Subject: the jid.
+    /// The deadline by which minions must accept an open job. The subject is the jid.
     Acceptance,
-    /// A job that is done, by the time it was done. Subject: the jid.
+    /// The deletion of a finished job, counted from when it finished. The subject is the jid.
     Retention,
-    /// A request id, by the time it was applied.
+    /// The deletion of a stored response, counted from when its request was applied. The subject is
+    /// the request id.
     Request,
-    /// An orphan, by the time it was recorded. Subject: see [`super::returns::piece_subject`].
+    /// The deletion of a return for an unknown job, counted from when it was recorded. The subject
+    /// is built by [`super::returns::piece_subject`].
     Orphan,
-    /// The end of a join token. Subject: its hash.
+    /// The expiry of a join token. The subject is the hash of the token's secret.
     Token,
-    /// The end of acceptance of one minion of a batch job. Subject: see
-    /// [`super::job::place_subject`].
+    /// The deadline by which a minion with a batch slot must accept the job. The subject is built
+    /// by [`super::job::slot_subject`].
     Turn,
-    /// The end of the rest behind a turn of a batch job. Subject: the same.
+    /// The end of a batch slot's cooldown, after its minion has finished. The subject is built by
+    /// [`super::job::slot_subject`].
     Rest,
-    /// An open job with which one command did not come to an end. Subject: the jid.
+    /// Work on an open job that exceeded one command's budget and was deferred to a tick. The
+    /// subject is the jid.
     More,
-    /// The end of an API token. Subject: its id.
+    /// The expiry of an API token. The subject is the token's id.
     Access,
-    /// When a signed-out session of the web page would have ended. Subject: its id.
+    /// The time at which a signed-out web UI session would have expired. The subject is the
+    /// session's id.
     Session,
-    /// The end of an enrolment token. Subject: its id.
+    /// The expiry of an enrolment token. The subject is the token's id.
     Enrolment,
 }
 
 impl Due {
-    /// Every kind, in the order in which a tick looks at them.
+    /// All kinds of timers, in the order in which a tick handles them.
     pub(crate) const ALL: [Self; 13] = [
         Self::PendingKey,
         Self::DeniedKey,
@@ -59,7 +71,7 @@ impl Due {
         Self::Enrolment,
     ];
 
-    /// The persisted code.
+    /// Returns the code that represents this kind in stored keys.
     pub(crate) fn code(self) -> u8 {
         match self {
             Self::PendingKey => 1,
@@ -79,12 +91,15 @@ impl Due {
     }
 }
 
-/// From where on there is something of each kind: nothing stands before it. A hint that saves
-/// steps: it is nowhere written, and what is found does not depend on it.
+/// A lower bound on the time of the earliest timer, for each kind of timer.
+///
+/// Scans of the timeline start at this bound, to skip deleted rows. The bounds are only a hint.
+/// They are never stored, and the result of a scan does not depend on them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Horizons([LogicalTime; Due::ALL.len()]);
 
-/// Two states are the same whatever has been found out about where to look.
+/// All horizons compare as equal, because they are only hints and must not make two equal states
+/// differ.
 impl PartialEq for Horizons {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -92,91 +107,102 @@ impl PartialEq for Horizons {
 }
 
 impl Horizons {
-    fn place(&mut self, due: Due) -> Option<&mut LogicalTime> {
-        self.0.get_mut(usize::from(due.code()) - 1)
+    fn place(&mut self, kind: Due) -> Option<&mut LogicalTime> {
+        self.0.get_mut(usize::from(kind.code()) - 1)
     }
 
-    /// Where to begin to look.
-    pub(crate) fn of(&self, due: Due) -> LogicalTime {
-        self.0.get(usize::from(due.code()) - 1).copied().unwrap_or_default()
+    /// Returns the time at which a scan for timers of the kind `kind` can start.
+    pub(crate) fn of(&self, kind: Due) -> LogicalTime {
+        self.0.get(usize::from(kind.code()) - 1).copied().unwrap_or_default()
     }
 
-    /// The first thing of this kind stands at `time`.
-    pub(crate) fn found(&mut self, due: Due, time: LogicalTime) {
-        if let Some(from) = self.place(due) {
+    /// Records that there is no timer of the kind `kind` earlier than `time`.
+    pub(crate) fn found(&mut self, kind: Due, time: LogicalTime) {
+        if let Some(from) = self.place(kind) {
             *from = time;
         }
     }
 
-    fn put(&mut self, due: Due, time: LogicalTime) {
-        if let Some(from) = self.place(due) {
+    /// Lowers the bound for the kind `kind`, if necessary, to include a new timer at `time`.
+    fn put(&mut self, kind: Due, time: LogicalTime) {
+        if let Some(from) = self.place(kind) {
             *from = time.min(*from);
         }
     }
 }
 
-fn key(due: Due, time: LogicalTime, subject: &[u8]) -> Key {
-    super::key(&[&[due.code()], &time.unix_micros().to_be_bytes(), subject])
+fn key(kind: Due, time: LogicalTime, subject: &[u8]) -> Key {
+    super::key(&[&[kind.code()], &time.unix_micros().to_be_bytes(), subject])
 }
 
-pub(crate) fn put(over: &mut Overlay, due: Due, time: LogicalTime, subject: &[u8]) {
-    over.horizons.put(due, time);
-    over.put(Table::Timeline, key(due, time, subject), []);
+/// Adds a timer of the kind `kind` for `subject` at `time`.
+pub(crate) fn put(overlay: &mut Overlay, kind: Due, time: LogicalTime, subject: &[u8]) {
+    overlay.horizons.put(kind, time);
+    overlay.put(Table::Timeline, key(kind, time, subject), []);
 }
 
-pub(crate) fn delete(over: &mut Overlay, due: Due, time: LogicalTime, subject: &[u8]) {
-    over.delete(Table::Timeline, key(due, time, subject));
+pub(crate) fn delete(overlay: &mut Overlay, kind: Due, time: LogicalTime, subject: &[u8]) {
+    overlay.delete(Table::Timeline, key(kind, time, subject));
 }
 
-/// Whether this stands in the timeline.
+/// Returns whether the timeline has a timer with this kind, time and subject.
+///
+/// Fails if the table cannot be read.
 pub(crate) fn has(
     read: &impl Read,
-    due: Due,
+    kind: Due,
     time: LogicalTime,
     subject: &[u8],
 ) -> Result<bool, StoreError> {
-    Ok(read.get(Table::Timeline, &key(due, time, subject))?.is_some())
+    Ok(read.get(Table::Timeline, &key(kind, time, subject))?.is_some())
 }
 
-/// Where what is due to be forgotten of jobs stands.
+/// Returns the range of timeline keys that holds the retention timers of finished jobs.
 pub(crate) fn span_of_retention() -> Span {
     Span::prefix(super::key(&[&[Due::Retention.code()]]))
 }
 
-/// Removes everything of a kind up to this one.
-pub(crate) fn delete_upto(over: &mut Overlay, due: Due, time: LogicalTime, subject: &[u8]) {
-    let last = key(due, time, subject);
-    over.delete_range(
+/// Deletes all timers of the kind `kind`, up to and including the one with `time` and `subject`.
+pub(crate) fn delete_upto(overlay: &mut Overlay, kind: Due, time: LogicalTime, subject: &[u8]) {
+    let last = key(kind, time, subject);
+    overlay.delete_range(
         Table::Timeline,
-        Span::between(super::key(&[&[due.code()]]), [&*last, &[0]].concat()),
+        Span::between(super::key(&[&[kind.code()]]), [&*last, &[0]].concat()),
     );
 }
 
-/// Everything of a kind, in order of its time.
-pub(crate) fn all(read: &impl Read, due: Due) -> Result<Vec<(LogicalTime, Vec<u8>)>, StoreError> {
-    first(read, &Horizons::default(), due, usize::MAX)
+/// Returns the time and subject of every timer of the kind `kind`, earliest first.
+///
+/// Fails if the table cannot be read or has a malformed key.
+pub(crate) fn all(read: &impl Read, kind: Due) -> Result<Vec<(LogicalTime, Vec<u8>)>, StoreError> {
+    first(read, &Horizons::default(), kind, usize::MAX)
 }
 
-/// The first `limit` things of a kind, in order of their time: time and subject.
+/// Returns the time and subject of the earliest `limit` timers of the kind `kind`.
+///
+/// Fails if the table cannot be read or has a malformed key.
 pub(crate) fn first(
     read: &impl Read,
     horizons: &Horizons,
-    due: Due,
+    kind: Due,
     limit: usize,
 ) -> Result<Vec<(LogicalTime, Vec<u8>)>, StoreError> {
-    upto(read, horizons, due, LogicalTime::from_unix_micros(u64::MAX - 1), limit)
+    upto(read, horizons, kind, LogicalTime::from_unix_micros(u64::MAX - 1), limit)
 }
 
-/// The first `limit` things of a kind whose time is at most `end`.
+/// Returns the time and subject of the earliest `limit` timers of the kind `kind` whose time is at
+/// most `end`.
+///
+/// Fails if the table cannot be read or has a malformed key.
 pub(crate) fn upto(
     read: &impl Read,
     horizons: &Horizons,
-    due: Due,
+    kind: Due,
     end: LogicalTime,
     limit: usize,
 ) -> Result<Vec<(LogicalTime, Vec<u8>)>, StoreError> {
-    let start = super::key(&[&[due.code()], &horizons.of(due).unix_micros().to_be_bytes()]);
-    let end = super::key(&[&[due.code()], &(end.unix_micros() + 1).to_be_bytes()]);
+    let start = super::key(&[&[kind.code()], &horizons.of(kind).unix_micros().to_be_bytes()]);
+    let end = super::key(&[&[kind.code()], &(end.unix_micros() + 1).to_be_bytes()]);
     let rows = read.scan(Table::Timeline, &Span::between(start, end), Direction::Forward, limit)?;
     let parse = |(key, _): &(Vec<u8>, Vec<u8>)| {
         let rest = super::subject(key).get(1..).and_then(|rest| rest.split_first_chunk::<8>());
@@ -197,23 +223,26 @@ mod tests {
     fn what_comes_to_stand_before_a_horizon_is_found() {
         let at = LogicalTime::from_unix_micros;
         let kv = MemoryEngine::new().open_state(Path::new("state")).expect("opens");
-        let mut over = Overlay::new(kv, Horizons::default());
-        let first = |over: &Overlay, due| {
-            first(over, &over.horizons, due, 1)
+        let mut overlay = Overlay::new(kv, Horizons::default());
+        let first = |overlay: &Overlay, kind| {
+            first(overlay, &overlay.horizons, kind, 1)
                 .expect("memory")
                 .first()
                 .map(|(time, _)| time.unix_micros())
         };
 
-        put(&mut over, Due::Acceptance, at(100), b"late");
-        over.horizons.found(Due::Acceptance, at(100));
-        over.horizons.found(Due::Token, at(u64::MAX - 1));
-        put(&mut over, Due::Acceptance, at(50), b"early");
-        put(&mut over, Due::Token, at(70), b"only");
-        assert_eq!((first(&over, Due::Acceptance), first(&over, Due::Token)), (Some(50), Some(70)));
+        put(&mut overlay, Due::Acceptance, at(100), b"late");
+        overlay.horizons.found(Due::Acceptance, at(100));
+        overlay.horizons.found(Due::Token, at(u64::MAX - 1));
+        put(&mut overlay, Due::Acceptance, at(50), b"early");
+        put(&mut overlay, Due::Token, at(70), b"only");
+        assert_eq!(
+            (first(&overlay, Due::Acceptance), first(&overlay, Due::Token)),
+            (Some(50), Some(70))
+        );
 
-        delete(&mut over, Due::Acceptance, at(50), b"early");
-        assert_eq!(first(&over, Due::Acceptance), Some(100));
-        assert_eq!(first(&over, Due::More), None);
+        delete(&mut overlay, Due::Acceptance, at(50), b"early");
+        assert_eq!(first(&overlay, Due::Acceptance), Some(100));
+        assert_eq!(first(&overlay, Due::More), None);
     }
 }

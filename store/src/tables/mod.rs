@@ -1,19 +1,22 @@
-//! The truth on this machine: what applying the log up to [`Tables::position`] has made.
+//! The tables of this replica: the result of applying the Raft log up to [`Tables::position`].
+//!
+//! The rows live in one instance of the key-value engine. Installing a snapshot creates a new
+//! instance in the next numbered directory and then switches to it.
 //!
 //! ```text
 //!   <dir>/CURRENT          names the live directory, with a checksum
 //!   <dir>/state-7/         the live instance
-//!   <dir>/state-8/         left over from an install that did not get to its end: removed at open
+//!   <dir>/state-8/         left over from an interrupted install; removed on opening
 //! ```
 //!
-//! **Invariants.** All effects of one call of [`Tables::apply`] and the position behind them are
-//! one batch. A reader sees a whole number of calls. What is in memory ([`crate::index`]) equals
-//! what is on the disk. After a failed write nothing more is applied. [`Tables::install`] changes
-//! CURRENT in one step: a crash leaves the old state or the new one.
+//! **Invariants.** One call of [`Tables::apply`] writes all its changes and the new log position in
+//! one atomic batch, so a reader never sees a part of a call. The in-memory [`crate::index`] always
+//! matches the stored rows. After a failed write, no more entries are applied. [`Tables::install`]
+//! replaces `CURRENT` atomically, so a crash leaves either the old or the new tables.
 //!
-//! **Durability.** The instance has no log of its own: after a power cut it stands where it was
-//! last flushed, and the replicated log, which is purged only up to a durable snapshot, is applied
-//! again from there.
+//! **Durability.** The instance has no write-ahead log. After a power loss it is back at its last
+//! flush, and the Raft log is applied again from there. This works because the Raft log is only
+//! purged up to a durable snapshot.
 
 mod integrity;
 pub mod reclaim;
@@ -38,22 +41,23 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-/// The file that names the live directory.
+/// The name of the file that records which instance directory is live.
 pub(crate) const CURRENT: &str = "CURRENT";
-/// What directory names begin with; a number follows.
+/// The prefix of an instance directory's name. The instance number follows it.
 pub(crate) const DIR: &str = "state-";
-/// The number of the directory that a state begins with.
+/// The number of the first instance directory of a new store.
 pub(crate) const FIRST: u64 = 1;
 
-/// One entry of the replicated log, ready to be applied.
+/// A committed entry of the Raft log, ready to be applied.
 #[derive(Debug, Clone)]
 pub struct Item {
-    /// Its place in the log.
+    /// The entry's index in the log.
     pub index: u64,
-    /// Its whole position, as the caller encodes it. Never looked into; [`Tables::position`] hands
-    /// back that of a call's last item.
+    /// The entry's full log id, in the caller's encoding.
+    ///
+    /// The store does not decode it. [`Tables::position`] returns that of the last applied entry.
     pub position: Vec<u8>,
-    /// What it says.
+    /// The content of the entry.
     pub payload: Payload,
 }
 
@@ -63,53 +67,57 @@ impl Item {
     }
 }
 
-/// What an entry says.
+/// The content of a Raft log entry.
 #[derive(Debug, Clone)]
 pub enum Payload {
-    /// Nothing.
+    /// An empty entry, which changes nothing.
     Blank,
-    /// New members, as the caller encodes them. Handed back by [`Tables::membership`], never looked
-    /// into.
+    /// A new Raft membership, in the caller's encoding. The store does not decode it, and returns
+    /// it from [`Tables::membership`].
     Membership(Vec<u8>),
-    /// A change of the truth.
+    /// A command that changes the replicated state.
     Proposal(Arc<Proposal>),
 }
 
-/// What applying one entry did.
+/// The result of applying one log entry.
 #[derive(Debug, Clone)]
 pub struct AppliedEntry {
-    /// Its place in the log.
+    /// The entry's index in the log.
     pub index: u64,
-    /// The same, as clients see it.
+    /// The entry's log index, in the type that API clients see.
     pub revision: LogIndex,
-    /// The truth's time after it.
+    /// The cluster's logical time after the entry was applied.
     pub time: LogicalTime,
-    /// The answer.
+    /// The reply to the entry's command, or the reason why the command was rejected.
     pub applied: Applied,
-    /// The effects for subscribers, in order.
+    /// The notifications for subscribers (such as "this job was opened"), in order.
     pub effects: Vec<Effect>,
 }
 
-/// The replicated truth on this machine. Reads: [`crate::view`].
+/// This master's copy of the replicated state. The methods that read it are in [`crate::view`].
 pub struct Tables {
     engine: Arc<dyn Engine>,
     dir: PathBuf,
     live: RwLock<Live>,
-    /// Taken before `live` to change it; shared by readers that need one revision over several
-    /// views.
+    /// A lock that keeps the applied index from advancing.
+    ///
+    /// Writers take it exclusively before they lock `live`. Readers share it when several reads
+    /// must see the same log index.
     advancing: RwLock<()>,
-    /// Held while the live instance is copied, or another one takes its place.
+    /// A lock that is held while the live instance is copied or replaced.
     swapping: Mutex<()>,
-    /// What `live` says of itself, for those who ask at every step and must not wait while entries
-    /// are applied.
+    /// A lock-free copy of the applied index, time and feature level in `live`, for frequent
+    /// callers that must not wait while entries are applied.
     newest: Newest,
-    /// The live instance once more: what is asked of it while entries are applied must not wait for
-    /// them.
+    /// A second handle to the live key-value instance, for calls that must not wait while entries
+    /// are applied.
     kv: RwLock<Arc<dyn Kv>>,
     health: StoreHealth,
 }
 
-/// Where the state stands. Set once everything that it stands for can be read.
+/// The index of the last applied entry, with the logical time and feature level at that entry.
+///
+/// The values are updated only after the entry's changes have become readable.
 #[derive(Default)]
 struct Newest {
     applied: AtomicU64,
@@ -125,20 +133,25 @@ impl Newest {
     }
 }
 
-/// What is swapped as a whole when a snapshot is installed.
+/// The live key-value instance and its in-memory index. Installing a snapshot replaces both
+/// together.
 pub(crate) struct Live {
     pub(crate) kv: Arc<dyn Kv>,
     pub(crate) index: Index,
+    /// The number in the name of the instance's directory.
     number: u64,
-    /// What waits to be given back to the disk.
+    /// The purged jobs whose disk space has not been reclaimed yet.
     pub(crate) freeing: Mutex<Freeing>,
-    /// A write failed: memory may be ahead of the disk.
+    /// Whether a write has failed, so that the in-memory index may be ahead of the stored rows.
     broken: bool,
 }
 
 impl Tables {
-    /// Opens (or makes) the state in `dir`, and removes what an interrupted install has left. What
-    /// turns out to be corrupt, now or later, is noted in `health`.
+    /// Opens or creates the tables in `dir`, and removes the leftovers of an interrupted snapshot
+    /// install. Corruption that is found now or later is reported to `health`.
+    ///
+    /// Fails if the directory cannot be read or written, or if its content is corrupt or in a newer
+    /// format.
     pub fn open(
         engine: Arc<dyn Engine>,
         dir: &Path,
@@ -161,24 +174,25 @@ impl Tables {
         }))
     }
 
+    /// Opens the instance that the `CURRENT` file in `dir` names, and removes all other instances.
     fn open_live(engine: &dyn Engine, dir: &Path) -> Result<Live, StoreError> {
         engine.make_dir(dir)?;
         let number = match current(engine, dir)? {
             Some(number) => number,
             None => begin(engine, dir)?,
         };
-        let subdir = dir_name(number);
+        let live_name = dir_name(number);
         let names = engine.list(dir)?;
 
-        // Every engine leaves files in a directory that it has opened: without them, the state is
-        // gone.
-        if number > FIRST && !names.contains(&subdir) {
-            return Err(missing(dir, &subdir));
+        // Every engine leaves files in a directory that it has opened. If a later instance has no
+        // directory, its data has been lost.
+        if number > FIRST && !names.contains(&live_name) {
+            return Err(missing(dir, &live_name));
         }
 
         let live = Live::open(engine, dir, number)?;
         for name in names {
-            if name.starts_with(DIR) && name != subdir {
+            if name.starts_with(DIR) && name != live_name {
                 engine.remove(&dir.join(name))?;
             }
         }
@@ -186,8 +200,10 @@ impl Tables {
         Ok(live)
     }
 
-    /// Applies entries that follow the last applied one, in order and without a gap. An error means
-    /// that this replica has to stop; nothing of the call is on the disk then.
+    /// Applies log entries, which must follow the last applied entry in order and without a gap.
+    ///
+    /// Fails with `Order` on a gap, with `Broken` after an earlier failure, or if a row cannot be
+    /// read or written. The replica must then stop. No change of the failed call is stored.
     pub fn apply(&self, items: &[Item]) -> Result<Vec<AppliedEntry>, StoreError> {
         fault_point!("apply.before");
         let _advancing = self.advancing.write();
@@ -196,40 +212,46 @@ impl Tables {
             return Err(StoreError::Broken);
         }
 
-        // Cleared at the end only: a panic in between leaves the state unusable, too.
+        // The flag is cleared only on success, so that a panic also leaves the tables unusable.
         live.broken = true;
-        let done = live.apply(items).inspect_err(|error| self.note(error))?;
+        let results = live.apply(items).inspect_err(|error| self.note(error))?;
         fault_point!("apply.after");
         live.broken = false;
         self.newest.set(&live.index);
-        Ok(done)
+        Ok(results)
     }
 
-    /// Whether applying `items` now should take no longer than their size suggests: none is a tick,
-    /// and no reader holds the state.
+    /// Returns whether applying `items` now is expected to take time only in proportion to their
+    /// size. That is so if no entry is a tick (which runs expiry and retention) and no reader holds
+    /// a lock.
     pub fn applies_promptly(&self, items: &[Item]) -> bool {
         !items.iter().any(Item::is_tick)
             && self.advancing.try_write().is_some()
             && self.live.try_write().is_some()
     }
 
-    /// What `read` finds when all of its views see one revision, and that revision. If an entry is
-    /// applied during the first attempt, entries wait for the second one: `read` has to be bounded,
-    /// and must not call this again.
+    /// Runs `read` so that all its reads see the tables at the same log index. Returns that index
+    /// and the result.
+    ///
+    /// The first attempt does not block writers. If an entry is applied meanwhile, `read` runs
+    /// again while applying is blocked. So `read` must finish in bounded time and must not call
+    /// this method.
     pub fn at_one_revision<T>(&self, read: impl Fn() -> T) -> (LogIndex, T) {
         let before = self.revision();
-        let found = read();
+        let result = read();
         if self.revision() == before {
-            return (before, found);
+            return (before, result);
         }
 
-        drop(found);
+        drop(result);
         let _held = self.advancing.read();
         (self.revision(), read())
     }
 
-    /// Notes that the command in entry `index`, whose bytes are what was written, does not decode:
-    /// it is one of a newer build, and nothing behind it may be applied by this one.
+    /// Reports to the store's health that log entry `index` is intact but cannot be decoded, and
+    /// returns the error for it.
+    ///
+    /// Such an entry was written by a newer build. This build must not apply any later entry.
     pub fn refuse_entry(&self, index: u64, error: &CodecError) -> StoreError {
         let what = format!("log entry {index}");
         let known = format!("the commands of feature level {LEVEL}");
@@ -248,62 +270,73 @@ impl Tables {
         refused
     }
 
-    /// Position of the last applied entry.
+    /// Returns the encoded log id of the last applied entry, or `None` before the first entry.
     pub fn position(&self) -> Option<Vec<u8>> {
         self.live().index.position.clone()
     }
 
-    /// The last membership that was applied.
+    /// Returns the encoded Raft membership that was applied last, if any.
     pub fn membership(&self) -> Option<Vec<u8>> {
         self.live().index.membership.clone()
     }
 
-    /// Index of the last applied entry; 0 before the first.
+    /// Returns the index of the last applied entry, or 0 before the first entry.
     pub fn applied_index(&self) -> u64 {
         self.newest.applied.load(Ordering::Acquire)
     }
 
-    /// The truth's time.
+    /// Returns the cluster's logical time as of the last applied entry.
     pub fn time(&self) -> LogicalTime {
         LogicalTime::from_unix_micros(self.newest.time_us.load(Ordering::Acquire))
     }
 
-    /// The cluster's feature level.
+    /// Returns the cluster's feature level.
     pub fn level(&self) -> u32 {
         self.newest.level.load(Ordering::Acquire)
     }
 
-    /// BLAKE3 over every row: equal on replicas that have applied the same entries. Reads
-    /// everything: for tests and audits.
+    /// Returns a BLAKE3 hash of all rows, which is equal on replicas that have applied the same
+    /// entries. This reads every table, so it is meant for tests and audits.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn digest(&self) -> Result<[u8; 32], StoreError> {
         self.reading(|live| digest(live.kv.as_ref()))
     }
 
-    /// How the tables keep up with what is applied. Does not wait for it: an instance that is about
-    /// to be replaced answers too.
+    /// Returns the engine's write pressure, which shows whether it keeps up with the applied
+    /// entries.
+    ///
+    /// Does not wait while entries are applied. The figures may be those of an instance that is
+    /// about to be replaced.
     pub fn pressure(&self) -> Pressure {
         let kv = Arc::clone(&self.kv.read());
         kv.pressure()
     }
 
-    /// Moves everything applied so far to the disk.
+    /// Makes all entries applied so far durable.
+    ///
+    /// Fails if the engine cannot write to the disk.
     pub fn flush(&self) -> Result<(), StoreError> {
         let kv = self.live().kv.clone();
         self.health.noted(kv.flush())
     }
 
-    /// Puts a copy of the state into the directory `into`. Entries are applied, and rows read,
-    /// meanwhile: the copy stands between two calls of apply, and says itself where
-    /// ([`standing_of`]).
+    /// Writes a consistent copy of the tables into the directory `into`, without blocking reads or
+    /// writes.
+    ///
+    /// The copy shows the tables between two calls of `apply`. Use [`read_position`] to find its
+    /// log position.
     pub(crate) fn checkpoint(&self, into: &Path) -> Result<(), StoreError> {
-        // An install would take the tables away that are being copied.
-        let _in_place = self.swapping.lock();
+        // Keep a snapshot install from deleting the instance while it is being copied.
+        let _swap_guard = self.swapping.lock();
         let kv = self.live().kv.clone();
         self.health.noted(kv.flush())?;
         self.health.noted(kv.checkpoint(into))
     }
 
-    /// Replaces the whole state by the checkpoint in `from`, which stands at `expected`.
+    /// Replaces all tables with the checkpoint in the directory `from`.
+    ///
+    /// Fails with `Corrupt` if the checkpoint is not at the log position `expected`.
     pub(crate) fn install(&self, from: &Path, expected: &Position) -> Result<(), StoreError> {
         let number = self.live().number + 1;
         let subdir = self.dir.join(dir_name(number));
@@ -312,26 +345,30 @@ impl Tables {
             leave_out_rejected(&self.engine.open_state(&subdir)?)?;
         }
 
+        // Open the copy and check it before anything is replaced.
         let next = self.health.noted(Live::open(self.engine.as_ref(), &self.dir, number))?;
         let found = next.standing();
         if found != *expected {
-            let cause = format!(
+            let reason = format!(
                 "it stands at entry {} with the hash {:02x?}, its description says {} with {:02x?}",
                 found.applied, found.chain, expected.applied, expected.chain
             );
-            return self
-                .health
-                .noted(Err(StoreError::corrupt("the snapshot to be installed", cause)));
+            let error = StoreError::corrupt("the snapshot to be installed", reason);
+            return self.health.noted(Err(error));
         }
 
-        let _alone = self.swapping.lock();
+        // Replacing `CURRENT` commits the install. A crash before it leaves the old instance live.
+        let _swap_guard = self.swapping.lock();
         let advancing = self.advancing.write();
         let mut live = self.live.write();
-        fault_point!("snapshot.install.before", cause => {
-            return Err(StoreError::Engine { doing: "installing a snapshot", path: subdir, cause });
+        fault_point!("snapshot.install.before", reason => {
+            return Err(StoreError::Engine { doing: "installing a snapshot", path: subdir, cause: reason });
         });
         self.engine.replace_file(&self.dir.join(CURRENT), current_text(number).as_bytes())?;
         fault_point!("snapshot.install.after");
+
+        // Switch readers to the new instance, then close and delete the old one without blocking
+        // them.
         let old = std::mem::replace(&mut *live, next);
         *self.kv.write() = Arc::clone(&live.kv);
         self.newest.set(&live.index);
@@ -341,6 +378,8 @@ impl Tables {
         self.engine.remove(&subdir)
     }
 
+    /// Reports `error` to the store's health if it indicates a disk failure, corruption or a newer
+    /// format.
     fn note(&self, error: &StoreError) {
         if error.is_of_the_disk() {
             self.health.fail(error);
@@ -348,8 +387,11 @@ impl Tables {
         self.health.doubt(error);
     }
 
-    /// Reads rows for a view. What turns out to be corrupt is noted, and nothing is read any more:
-    /// not served.
+    /// Runs `read` on the live instance, and reports any corruption that it finds to the store's
+    /// health.
+    ///
+    /// Once corruption has been reported, every call fails with `Broken`, so that bad data is never
+    /// served.
     pub(crate) fn reading<T>(
         &self,
         read: impl FnOnce(&Live) -> Result<T, StoreError>,
@@ -360,29 +402,31 @@ impl Tables {
         self.health.noted(read(&self.live()))
     }
 
-    /// What is known against this copy.
+    /// Returns the record of this replica's corruption and disk failures.
     pub(crate) fn health(&self) -> &StoreHealth {
         &self.health
     }
 
-    /// Shared access for the views, to what is in memory.
+    /// Locks the live instance and its in-memory index for reading.
     pub(crate) fn live(&self) -> RwLockReadGuard<'_, Live> {
         self.live.read()
     }
 
-    /// The same, unless another thread is changing it.
+    /// Locks the live instance for reading, or returns `None` if another thread is changing it.
     pub(crate) fn try_live(&self) -> Option<RwLockReadGuard<'_, Live>> {
         self.live.try_read()
     }
 }
 
-/// Where a state stands.
+/// The log position up to which a copy of the tables has applied entries, with the Raft membership
+/// at that point.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) applied: u64,
     pub(crate) position: Option<Vec<u8>>,
     pub(crate) membership: Option<Vec<u8>>,
-    /// The chain hash there; absent below the feature level that brings it.
+    /// The running hash over the changes of all applied entries. `None` below the feature level
+    /// that introduces the hash.
     pub(crate) chain: Option<[u8; 32]>,
 }
 
@@ -398,8 +442,9 @@ impl Position {
     }
 }
 
-/// Takes the rejected keys out of a copy that is about to be installed. Only for who forgets them
-/// on purpose.
+/// Deletes the rejected minion keys from a snapshot that is about to be installed.
+///
+/// This is a planted bug, which tests switch on to prove that the checkers catch it.
 fn leave_out_rejected(kv: &Arc<dyn Kv>) -> Result<(), StoreError> {
     let mut batch = Batch::default();
     for record in
@@ -419,13 +464,14 @@ impl Live {
         Ok(Self { kv, index, number, freeing: Mutex::default(), broken: false })
     }
 
+    /// Applies `items` to the in-memory index, and writes all changed rows in one atomic batch.
     fn apply(&mut self, items: &[Item]) -> Result<Vec<AppliedEntry>, StoreError> {
         let Self { kv, index, freeing, .. } = self;
         let horizons = index.horizons.clone();
         let mut tx = Tx::new(Overlay::new(kv.clone(), horizons), index);
-        let mut done = Vec::with_capacity(items.len());
+        let mut results = Vec::with_capacity(items.len());
         for item in items {
-            done.push(apply_item(&mut tx, item)?);
+            results.push(apply_item(&mut tx, item)?);
         }
 
         machine::finish(&mut tx);
@@ -438,7 +484,7 @@ impl Live {
         freeing.get_mut().add(tx.freed);
         tx.index.horizons = tx.over.horizons.clone();
         kv.write(tx.over.into_batch())?;
-        Ok(done)
+        Ok(results)
     }
 
     fn standing(&self) -> Position {
@@ -450,12 +496,13 @@ pub(crate) fn dir_name(number: u64) -> String {
     format!("{DIR}{number}")
 }
 
-/// The live directory is not there.
+/// Returns the corruption error for a live instance directory `subdir` that is missing from `dir`.
 pub(crate) fn missing(dir: &Path, subdir: &str) -> StoreError {
     StoreError::corrupt(format!("the state in {}", dir.display()), format!("{subdir} is missing"))
 }
 
-/// There is a directory, and nothing says which one is live.
+/// Returns the corruption error for a `dir` that has the instance directory `subdir` but no
+/// `CURRENT` file.
 pub(crate) fn headless(dir: &Path, subdir: &str) -> StoreError {
     let path = dir.join(CURRENT);
     StoreError::corrupt(
@@ -464,14 +511,15 @@ pub(crate) fn headless(dir: &Path, subdir: &str) -> StoreError {
     )
 }
 
-/// What CURRENT reads for directory `number`: its name, and a checksum of that, for a digit that is
-/// another one by now.
+/// Returns the content of the `CURRENT` file for instance `number`: the directory's name and a
+/// checksum, which reveals a corrupted digit.
 pub(crate) fn current_text(number: u64) -> String {
     let name = dir_name(number);
     format!("{name} {:08x}\n", crc32c::crc32c(name.as_bytes()))
 }
 
-/// Reads CURRENT; `None` if there is none.
+/// Returns the number of the live instance from the `CURRENT` file in `dir`, or `None` if there is
+/// no such file. Fails with `Corrupt` if the file's content is invalid.
 pub(crate) fn current(engine: &dyn Engine, dir: &Path) -> Result<Option<u64>, StoreError> {
     let path = dir.join(CURRENT);
     if engine.file_len(&path)?.is_none() {
@@ -481,15 +529,20 @@ pub(crate) fn current(engine: &dyn Engine, dir: &Path) -> Result<Option<u64>, St
     let text = String::from_utf8_lossy(&engine.read_file(&path, 0, 64)?).into_owned();
     let name = text.split_once(' ').map_or("", |(name, _)| name);
     let number = name.strip_prefix(DIR).and_then(|digits| digits.parse().ok());
-    let number = number.filter(|number| current_text(*number) == text);
-    let wrong = || {
-        StoreError::corrupt(format!("the file {}", path.display()), format!("it reads {text:?}"))
-    };
-    number.map(Some).ok_or_else(wrong)
+    match number {
+        // Comparing the whole text also verifies the checksum.
+        Some(number) if current_text(number) == text => Ok(Some(number)),
+        Some(_) | None => Err(StoreError::corrupt(
+            format!("the file {}", path.display()),
+            format!("it reads {text:?}"),
+        )),
+    }
 }
 
-/// Makes CURRENT, for a state that begins now. Without it there must be none: it is made before the
-/// first directory is.
+/// Creates the `CURRENT` file of a new store, and returns the number of its first instance.
+///
+/// Fails with `Corrupt` if an instance directory already exists, because `CURRENT` is always
+/// created before the first directory.
 fn begin(engine: &dyn Engine, dir: &Path) -> Result<u64, StoreError> {
     if let Some(name) = engine.list(dir)?.into_iter().find(|name| name.starts_with(DIR)) {
         return Err(headless(dir, &name));
@@ -498,34 +551,36 @@ fn begin(engine: &dyn Engine, dir: &Path) -> Result<u64, StoreError> {
     Ok(FIRST)
 }
 
-/// Where the state in `kv` stands.
+/// Reads the log position up to which the tables in `kv` have applied entries.
 pub(crate) fn standing_of(kv: &Arc<dyn Kv>) -> Result<Position, StoreError> {
     Ok(Position::of(&Index::load(kv)?))
 }
 
-/// Reads and decodes every row that the files of a state hold, which was opened for reading only:
-/// how many there are.
+/// Reads and decodes every row in the files of `kv`, which must be opened read-only, and returns
+/// the number of rows. Fails at the first corrupt row.
 pub(crate) fn verify(kv: &dyn Kv) -> Result<u64, StoreError> {
     let mut rows = 0;
     for table in Table::OF_STATE {
-        let mut wrong = None;
+        let mut first_error = None;
         kv.verify(table, &mut |key, row| match table::check(table, key, row) {
             Ok(()) => {
                 rows += 1;
                 ControlFlow::Continue(())
             }
             Err(error) => {
-                wrong = Some(error);
+                first_error = Some(error);
                 ControlFlow::Break(())
             }
         })?;
-        wrong.map_or(Ok(()), Err)?;
+        if let Some(error) = first_error {
+            return Err(error);
+        }
     }
 
     Ok(rows)
 }
 
-/// BLAKE3 over every row of `kv`.
+/// Returns a BLAKE3 hash of every row in `kv`.
 pub(crate) fn digest(kv: &dyn Kv) -> Result<[u8; 32], StoreError> {
     let mut hasher = blake3::Hasher::new();
     for table in Table::OF_STATE {
@@ -541,6 +596,8 @@ pub(crate) fn digest(kv: &dyn Kv) -> Result<[u8; 32], StoreError> {
     Ok(*hasher.finalize().as_bytes())
 }
 
+/// Applies one log entry within `tx`. Fails with `Order` unless it directly follows the last
+/// applied entry.
 fn apply_item(tx: &mut Tx<'_>, item: &Item) -> Result<AppliedEntry, StoreError> {
     let last = tx.index.applied;
     if tx.index.position.is_some() && item.index != last + 1 {
@@ -555,7 +612,8 @@ fn apply_item(tx: &mut Tx<'_>, item: &Item) -> Result<AppliedEntry, StoreError> 
         }
         Payload::Proposal(proposal) => {
             let applied = machine::apply(tx, item.index, proposal)?;
-            // Watchers keep these for long: without the spare capacity, which the next entry uses.
+            // Subscribers keep the effects for a long time, so give them a vector without spare
+            // capacity. The next entry reuses the buffer.
             (applied, tx.effects.split_off(0))
         }
     };

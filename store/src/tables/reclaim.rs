@@ -1,8 +1,9 @@
 //! Frees the disk space of purged jobs.
 //!
-//! Removing a range ([`crate::machine`]'s retention) only says that its rows are gone: their bytes
-//! stay in table files until those are written anew. That is left to a call of its own, because it
-//! is not part of the truth: it happens when a replica has the time, and no reader sees it.
+//! Retention ([`crate::machine`]) deletes a range of jobs by writing a tombstone. The bytes stay in
+//! the engine's files until those files are compacted. Compaction is a separate call because it is
+//! not part of the replicated state: each replica runs it when it has time, and readers see no
+//! change.
 
 use crate::error::StoreError;
 use crate::kv::{Direction, Kv, Span, Table};
@@ -12,23 +13,28 @@ use crate::tables::Tables;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// What of an instance waits to be given back.
+/// The purged jobs of one instance whose disk space has not been reclaimed yet.
 #[derive(Debug, Default)]
 pub(crate) struct Freeing {
-    /// Jobs that were forgotten since the last time.
+    /// The range of jobs that were purged since space was last reclaimed.
     freed: Freed,
-    /// Whether it was looked at since the instance was opened.
+    /// Whether space has been reclaimed at least once since the instance was opened.
     looked: bool,
 }
 
 impl Freeing {
-    /// Adds what one call of apply has forgotten.
+    /// Adds the range of jobs that one call of `apply` has purged.
     pub(crate) fn add(&mut self, freed: Freed) {
-        freed.into_iter().for_each(|run| widen(&mut self.freed, run));
+        if let Some(range) = freed {
+            widen(&mut self.freed, range);
+        }
     }
 
-    /// Where something waits, or may wait. The first time that is whatever the process before has
-    /// left.
+    /// Takes the key range to compact next, or returns `None` if no job was purged since the last
+    /// call.
+    ///
+    /// The first call returns all keys below the oldest stored job, because an earlier process may
+    /// have purged jobs without compacting.
     fn take(&mut self, kv: &Arc<dyn Kv>) -> Result<Option<Span>, StoreError> {
         if !self.looked {
             self.looked = true;
@@ -40,9 +46,12 @@ impl Freeing {
 }
 
 impl Tables {
-    /// Gives back what jobs took that were forgotten since the last call. The first call after a
-    /// start looks at what the process before has left. Takes seconds if that was much: not for a
-    /// thread that must not wait. Whether there was anything to give back.
+    /// Compacts the tables to free the disk space of the jobs that were purged since the last call.
+    /// The first call after a start also covers jobs that an earlier process purged.
+    ///
+    /// Returns whether there was a range to compact. This can block for seconds.
+    ///
+    /// Fails if the engine cannot read or compact the tables.
     pub fn reclaim(&self) -> Result<bool, StoreError> {
         let (kv, span) = {
             let live = self.live();
@@ -58,13 +67,16 @@ impl Tables {
         Ok(true)
     }
 
-    /// What the state takes on the disk, in bytes, without what is in memory only.
+    /// Returns the size of the tables on disk in bytes, without rows that are only in memory so
+    /// far.
+    ///
+    /// Fails if the engine cannot report the size.
     pub fn disk_bytes(&self) -> Result<u64, StoreError> {
         self.live().kv.disk_bytes()
     }
 }
 
-/// Everything below the oldest job that is held; everything if there is none.
+/// Returns the range of all keys below the oldest stored job, or of all keys if no job is stored.
 fn before_all(kv: &Arc<dyn Kv>) -> Result<Span, StoreError> {
     let mut first = None;
     kv.visit(Table::Jobs, &Span::all(), Direction::Forward, &mut |key, _| {

@@ -1,4 +1,4 @@
-//! Tokens of the operators' API, and whether an actor may do something.
+//! Reads API tokens, and checks whether an actor is allowed to run a command.
 
 use crate::command::{Command, CommandError};
 use crate::error::StoreError;
@@ -10,32 +10,35 @@ use saltern_wire::LogicalTime;
 use saltern_wire::access::{Actor, TokenId, TokenRecord};
 use saltern_wire::crypto::PublicKey;
 
-/// A token with what its secret is compared with.
+/// A stored API token, with the public key that authenticates it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeldToken {
-    /// The public key that follows from its secret.
+    /// The public key that is derived from the token's secret.
     pub public_key: PublicKey,
-    /// The rest of it.
+    /// The token's id, name, permissions and lifetime.
     pub record: TokenRecord,
 }
 
 impl Tables {
-    /// The token `id`, if there is one. It may have ended: nothing but a tick forgets it.
+    /// Returns the API token `id`, if it exists. The token may have expired, because expired tokens
+    /// are only deleted by the next tick.
     pub fn token(&self, id: TokenId) -> Option<HeldToken> {
         let live = self.live();
         let row = live.index.access.get(&id)?;
         Some(HeldToken { public_key: row.public_key, record: record(id, row) })
     }
 
-    /// Every token, by name.
+    /// Returns all API tokens, sorted by name.
     pub fn tokens(&self) -> Vec<TokenRecord> {
         let live = self.live();
         let mut all: Vec<_> = live.index.access.iter().map(|(id, row)| record(*id, row)).collect();
-        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all.sort_by(|left, right| left.name.cmp(&right.name));
         all
     }
 
-    /// Whether the operator has signed out of the session that would have lasted `until`.
+    /// Returns whether the operator has signed out of the login `session` that expires at `until`.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn has_signed_out(
         &self,
         session: &[u8; 16],
@@ -44,8 +47,11 @@ impl Tables {
         self.reading(|live| timeline::has(&live.kv, Due::Session, until, session))
     }
 
-    /// Whether `actor` may have `command` carried out at `time`, as things stand here. Apply
-    /// decides it again.
+    /// Checks whether `actor` is allowed to run `command` at `time`, according to this replica. The
+    /// check is repeated when the command is applied.
+    ///
+    /// The inner error is the reason for a denial. The outer error means that the tables cannot be
+    /// read.
     pub fn permit(
         &self,
         actor: &Actor,

@@ -1,4 +1,4 @@
-//! Who did what, in pages.
+//! Reads the audit log in pages.
 
 use crate::command::Command;
 use crate::error::StoreError;
@@ -9,56 +9,65 @@ use crate::tables::Tables;
 use saltern_wire::audit::{AuditEntry, AuditHead};
 use std::ops::ControlFlow;
 
-/// Entries that are looked at for one page at most: a filter that fits nothing must not hold the
-/// tables.
+/// The maximum number of audit entries that are scanned for one page, so that a filter that matches
+/// nothing does not lock the tables for long.
 const LOOKED_MAX: usize = 4096;
 
-/// A piece of the audit log.
+/// One page of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditPiece {
-    /// The entries that were wanted, in the order that was.
+    /// The entries that matched the filter, in the requested order.
     pub entries: Vec<AuditEntry>,
-    /// The last entry that was looked at, if there are further ones behind it.
+    /// The number of the last scanned entry, to continue from. `None` if no entries remain.
     pub upto: Option<u64>,
-    /// Where the whole log begins and ends.
+    /// The first and last entry of the whole audit log.
     pub head: AuditHead,
 }
 
 impl Tables {
-    /// What `command` is called in the audit log, and what it is about.
+    /// Returns the action (such as `key.accept`) and the target under which `command` appears in
+    /// the audit log.
     pub fn describe(&self, command: &Command) -> (String, String) {
         describe(&self.live().index, command)
     }
 
-    /// Up to `limit` entries that are `wanted`: above `after`, oldest first, or below `before`,
-    /// newest first.
+    /// Returns up to `limit` audit entries that match `filter`, with numbers above `after` and
+    /// below `before`.
+    ///
+    /// The order is oldest first if `after` is given, and newest first otherwise. The scan is
+    /// bounded, so a short page is not necessarily the last one.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn audit(
         &self,
         after: Option<u64>,
         before: Option<u64>,
         limit: usize,
-        wanted: &dyn Fn(&AuditEntry) -> bool,
+        filter: &dyn Fn(&AuditEntry) -> bool,
     ) -> Result<AuditPiece, StoreError> {
         self.reading(|live| {
             let head = audit::head(&live.kv)?;
             let first = after.map_or(head.first, |after| after.saturating_add(1).max(head.first));
             let last = before.map_or(head.last, |before| before.saturating_sub(1).min(head.last));
             let direction = if after.is_some() { Direction::Forward } else { Direction::Backward };
+
             let mut entries = Vec::new();
-            let mut looked = 0;
+            let mut scanned = 0;
             let mut upto = None;
             if first > last || limit == 0 {
                 return Ok(AuditPiece { entries, upto, head });
             }
 
+            // Scan until the page is full or the scan limit is reached, and note where the next
+            // page continues.
             let end = if after.is_some() { last } else { first };
             audit::visit(&live.kv, (first, last), direction, &mut |entry| {
-                looked += 1;
+                scanned += 1;
                 let number = entry.number;
-                if wanted(&entry) {
+                if filter(&entry) {
                     entries.push(entry);
                 }
-                if entries.len() < limit && looked < LOOKED_MAX {
+                if entries.len() < limit && scanned < LOOKED_MAX {
                     return ControlFlow::Continue(());
                 }
 

@@ -1,4 +1,4 @@
-//! Batch jobs: where they stand, and whose turn it is.
+//! Reads the progress of batched jobs, and which minions may be offered a job now.
 
 use crate::error::StoreError;
 use crate::index::{Index, OpenJob};
@@ -13,20 +13,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The minions that may accept an open job and have not yet, without those whose turn has not come.
+/// The minions that may be offered an open job now. This excludes minions that have already
+/// accepted it, or that still wait for a batch slot.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Offers {
-    /// When the job was opened.
+    /// The time at which the job was opened.
     pub opened: LogicalTime,
-    /// When the job ends for the minions that have not accepted it.
+    /// The time at which the job expires for minions that have not accepted it.
     pub expires: LogicalTime,
-    /// By the time until which they may be offered it: one group, but for a job that goes to so
-    /// many at a time.
+    /// The minions' ordinals, grouped by the deadline for offering them the job. Only a batched job
+    /// can have more than one group.
     pub groups: Vec<(LogicalTime, RoaringBitmap)>,
 }
 
 impl Tables {
-    /// Who may be offered an open job, and until when; `None` if it is not open.
+    /// Returns the minions that may be offered the job `jid` and their deadlines, or `None` if the
+    /// job is not open.
     pub fn offers_of(&self, jid: &JobId) -> Option<Offers> {
         let live = self.live();
         live.index.open.get(jid).map(|open| Offers {
@@ -36,7 +38,8 @@ impl Tables {
         })
     }
 
-    /// Where a batch job stands; `None` for every other job, and for one that is not open.
+    /// Returns the progress of the batched job `jid`, or `None` if the job is not batched or not
+    /// open.
     pub fn batch_of(&self, jid: &JobId) -> Option<BatchView> {
         let live = self.live();
         live.index.open.get(jid).and_then(view)
@@ -62,22 +65,28 @@ impl Tables {
     }
 }
 
+/// Groups the minions that may be offered the job `open` by the deadline for that offer. A killed
+/// job has no groups.
 fn groups(open: &OpenJob) -> Vec<(LogicalTime, RoaringBitmap)> {
     if open.is_killed() {
         return Vec::new();
     }
     let Some(batch) = &open.batch else { return vec![(open.expires, open.waiting.clone())] };
-    let closes =
-        Duration::from_millis(TURN_CLOSES_MS.min(batch.policy.slot_timeout_ms.saturating_sub(1)));
-    let closes = cast::micros(closes);
+
+    // Offers stop shortly before a slot times out, so that the minion still has time to claim it.
+    let margin_ms = TURN_CLOSES_MS.min(batch.policy.slot_timeout_ms.saturating_sub(1));
+    let margin_us = cast::micros(Duration::from_millis(margin_ms));
+
     let mut groups: BTreeMap<LogicalTime, RoaringBitmap> = BTreeMap::new();
-    for (number, ends) in &batch.turns {
-        let until = LogicalTime::from_unix_micros(ends.unix_micros().saturating_sub(closes));
-        groups.entry(until).or_default().insert(*number);
+    for (ordinal, slot_deadline) in &batch.turns {
+        let until =
+            LogicalTime::from_unix_micros(slot_deadline.unix_micros().saturating_sub(margin_us));
+        groups.entry(until).or_default().insert(*ordinal);
     }
     groups.into_iter().collect()
 }
 
+/// Returns the batch progress of the job `open`, or `None` if it is not batched.
 fn view(open: &OpenJob) -> Option<BatchView> {
     let count = |number: u64| cast::saturating::<u32>(number);
     open.batch.as_ref().map(|batch| BatchView {
@@ -90,7 +99,8 @@ fn view(open: &OpenJob) -> Option<BatchView> {
     })
 }
 
-/// The same of any batch job, open or done.
+/// Returns the batch progress of the job `jid`, whether it is open or finished. Returns `None` if
+/// it is not batched.
 pub(super) fn stands(
     kv: &Arc<dyn Kv>,
     index: &Index,

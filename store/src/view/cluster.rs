@@ -1,4 +1,5 @@
-//! The cluster itself: its id and CA, masters, settings, counts, first answers by request id.
+//! Reads cluster-wide data: the id and CA, the masters, settings, counts, and the stored replies to
+//! requests.
 
 use crate::command::{Applied, Reply};
 use crate::error::StoreError;
@@ -15,73 +16,76 @@ use saltern_wire::{ClusterId, LogIndex, LogicalTime, MasterId, Ordinal, RequestI
 /// The cluster's certificate authority.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateAuthority {
-    /// Its public key.
+    /// The CA's public key.
     pub public_key: PublicKey,
-    /// What the state secret in force opens, and no other one.
+    /// A sealed value that only the current state secret (the key that the masters share) can open.
+    /// It is used to verify that secret.
     pub secret_check: Vec<u8>,
-    /// Its X.509 certificate.
+    /// The CA's X.509 certificate, in PEM format.
     pub certificate_pem: String,
 }
 
-/// A master with an id, in the master list or on its way into it.
+/// A master that has been given an id. It is in the master list or is about to be added.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinedMaster {
-    /// Its id.
+    /// The master's id.
     pub master: MasterId,
-    /// Its name.
+    /// The master's name.
     pub name: String,
-    /// Its key.
+    /// The master's public key.
     pub public_key: PublicKey,
-    /// When it was given its id.
+    /// The time at which the master was given its id.
     pub joined: LogicalTime,
-    /// The master whose place it takes, if that one lost its data.
+    /// The master that this one replaces, because that master lost its data.
     pub replaces: Option<MasterId>,
-    /// BLAKE3 of the join token that it came with, if it came with one.
+    /// The BLAKE3 hash of the join token that the master used, if it used one.
     pub token: Option<[u8; 32]>,
-    /// Its state in the master list; `None` while it is not in there. Until it serves it may ask
-    /// again for what it was given.
+    /// The master's state in the master list, or `None` while it is not listed. Until the master
+    /// serves, it may repeat its join request to get the same response.
     pub state: Option<MasterState>,
 }
 
 impl JoinedMaster {
-    /// Whether it has caught up and does what masters do.
+    /// Returns whether the master is listed and has finished joining, which includes catching up
+    /// with the log.
     pub fn serves(&self) -> bool {
         self.state.is_some_and(|state| state != MasterState::Joining)
     }
 }
 
-/// The state secret's number. The secret itself is never in the truth.
+/// The current and the desired epoch of the state secret, the key that the masters share. The
+/// secret itself is never stored in the replicated state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Secrets {
-    /// The one in force: how often it was changed.
+    /// The epoch of the current secret, which is the number of rotations so far.
     pub epoch: u64,
-    /// The one that is to be in force; above `epoch` while a rotation is due.
+    /// The desired epoch. It is greater than `epoch` while a rotation is due.
     pub wanted: u64,
 }
 
-/// How many there are.
+/// The numbers of accepted minions, pending keys and open jobs in the cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Accepted minions.
+    /// The number of accepted minions.
     pub accepted: u64,
-    /// Pending keys.
+    /// The number of pending minion keys.
     pub pending: u64,
-    /// Open jobs.
+    /// The number of jobs that still wait for a return.
     pub open_jobs: u64,
 }
 
 impl Tables {
-    /// The settings in force.
+    /// Returns the current cluster settings.
     pub fn settings(&self) -> Settings {
         self.live().index.settings.clone()
     }
 
-    /// Which cluster; `None` before it was bootstrapped.
+    /// Returns the cluster's id, or `None` before the cluster is bootstrapped.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.live().index.ca.as_ref().map(|ca| ca.cluster)
     }
 
-    /// The cluster's CA; `None` before the cluster was bootstrapped.
+    /// Returns the cluster's CA, or `None` before the cluster is bootstrapped.
     pub fn ca(&self) -> Option<CertificateAuthority> {
         let row = self.live().index.ca.clone()?;
         Some(CertificateAuthority {
@@ -91,7 +95,10 @@ impl Tables {
         })
     }
 
-    /// Which state secret is in force, and which one is wanted.
+    /// Returns the current and the desired epoch of the state secret, the key that the masters
+    /// share.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn secrets(&self) -> Result<Secrets, StoreError> {
         self.reading(|live| {
             let row = meta::secrets(&live.kv)?;
@@ -99,27 +106,37 @@ impl Tables {
         })
     }
 
-    /// Returns the commitment to the next state secret, while that secret is being handed out.
+    /// Returns the cryptographic commitment to the next state secret while that secret is being
+    /// distributed to the masters, and `None` otherwise.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn drawn_secret(&self) -> Result<Option<crate::secret::DrawnSecret>, StoreError> {
         self.reading(|live| Ok(meta::secrets(&live.kv)?.drawn))
     }
 
-    /// Who holds the CA's key; `None` before the cluster was bootstrapped.
+    /// Returns the record of who holds the CA's private key, or `None` before the cluster is
+    /// bootstrapped.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn ca_custody(&self) -> Result<Option<Custody>, StoreError> {
         self.reading(|live| meta::ca_custody(&live.kv))
     }
 
-    /// The master list that was decided on and waits to be signed, if one does.
+    /// Returns the next master list if one has been committed but not yet signed by the CA.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn planned_master_list(&self) -> Result<Option<MasterList>, StoreError> {
         self.reading(|live| meta::plan(&live.kv))
     }
 
-    /// The master list in place, signed by the CA.
+    /// Returns the current master list, signed by the CA, or `None` if there is none yet.
     pub fn master_list(&self) -> Option<Signed<MasterList>> {
         self.live().index.master_list.clone()
     }
 
-    /// Masters that were given an id and are still known, by id.
+    /// Returns all masters that have been given an id and are still on record, sorted by id.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn masters(&self) -> Result<Vec<JoinedMaster>, StoreError> {
         self.reading(|live| {
             let rows = master::all(&live.kv)?;
@@ -137,19 +154,21 @@ impl Tables {
         })
     }
 
-    /// An id that no master has or had, here or in a copy of this truth that went on without this
-    /// one.
+    /// Returns an id that no master has ever had, neither in this cluster nor in a copy of it that
+    /// continued separately (as after a restore).
     pub fn fresh_master_id(&self) -> MasterId {
         machine::fresh_id(self.live().index.next_master)
     }
 
-    /// When the join token with this hash ends; `None` if there is no such token, or its uses are
-    /// spent.
+    /// Returns the expiry time of the join token with this hash, or `None` if the token is unknown
+    /// or used up.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn token_ends(&self, secret_hash: &[u8; 32]) -> Result<Option<LogicalTime>, StoreError> {
         self.reading(|live| Ok(master::token(&live.kv, secret_hash)?.map(|row| row.expires)))
     }
 
-    /// How many minions, pending keys and open jobs there are.
+    /// Returns the numbers of accepted minions, pending keys and open jobs.
     pub fn counts(&self) -> Counts {
         let live = self.live();
         Counts {
@@ -159,9 +178,13 @@ impl Tables {
         }
     }
 
-    /// What the request was answered first, and at which revision; `None` if it was never applied
-    /// or 24 h have passed. The answer is [`crate::command::CommandError::RequestIdReused`] if the
-    /// id was used for a different request.
+    /// Returns the log index at which `request` was first applied, and the reply that it got.
+    /// Returns `None` if it was never applied, or more than 24 hours ago.
+    ///
+    /// The reply is [`crate::command::CommandError::RequestIdReused`] if the id was used for a
+    /// different request.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn answer_to(&self, request: RequestId) -> Result<Option<(LogIndex, Applied)>, StoreError> {
         self.reading(|live| {
             let Some(row) = request::get(&live.kv, request)? else { return Ok(None) };
@@ -182,9 +205,12 @@ impl Tables {
         })
     }
 
-    /// When a tick would next end something (acceptance, retention, keys, tokens, request ids);
-    /// `None` if nothing ends by itself. A leader without other work commits a tick once this has
-    /// passed.
+    /// Returns the next time at which a tick would expire something: a job offer, a retained job, a
+    /// key, a token or a request id. Returns `None` if nothing is due to expire.
+    ///
+    /// An idle leader commits a tick once this time has passed.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn next_due(&self) -> Result<Option<LogicalTime>, StoreError> {
         self.reading(|live| machine::next_due(&live.kv, &live.index))
     }

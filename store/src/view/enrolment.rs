@@ -1,4 +1,4 @@
-//! What lets new minions in.
+//! Reads enrolments: the tokens and grain values with which new minions are accepted automatically.
 
 use crate::error::StoreError;
 use crate::table::enrolment;
@@ -7,12 +7,16 @@ use saltern_wire::access::TokenId;
 use saltern_wire::enrolment::Enrolment;
 
 impl Tables {
-    /// One enrolment token, or value of a grain.
+    /// Returns the enrolment `id`, which is a token or grain value that lets new minions join.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn enrolment(&self, id: TokenId) -> Result<Option<Enrolment>, StoreError> {
         self.reading(|live| enrolment::get(&live.kv, id))
     }
 
-    /// All of them, by id.
+    /// Returns all enrolments (tokens and grain values that let new minions join), sorted by id.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn enrolments(&self) -> Result<Vec<Enrolment>, StoreError> {
         self.reading(|live| enrolment::all(&live.kv))
     }

@@ -1,4 +1,4 @@
-//! Environments of files and pillar, and their usable revisions.
+//! Reads the environments of files and pillar, and their revisions (git commits).
 
 use crate::table::environment::EnvironmentRow;
 use crate::tables::Tables;
@@ -8,42 +8,45 @@ use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use std::collections::BTreeSet;
 
 impl Tables {
-    /// Every environment, by tree and name.
+    /// Returns all environments, sorted by tree (files or pillar) and name.
     pub fn environments(&self) -> Vec<EnvironmentRecord> {
         self.live().index.environments.values().filter_map(record).collect()
     }
 
-    /// One environment, if it exists.
+    /// Returns the environment `name` of the file or pillar tree, if it exists.
     pub fn environment(&self, tree: TreeKind, name: &Environment) -> Option<EnvironmentRecord> {
         self.live().index.environments.get(&(tree, name.clone())).and_then(record)
     }
 
-    /// The current revision of every environment.
+    /// Returns the current git commit of every file and pillar environment.
     pub fn revisions(&self) -> Revisions {
         let live = self.live();
-        let of = |tree: TreeKind| {
+        let commits_of = |tree: TreeKind| {
             let rows = live.index.environments.values().filter(|row| row.tree == tree);
             rows.filter_map(|row| Some((row.name.clone(), row.current()?.commit))).collect()
         };
-        Revisions { files: of(TreeKind::Files), pillar: of(TreeKind::Pillar) }
+        Revisions { files: commits_of(TreeKind::Files), pillar: commits_of(TreeKind::Pillar) }
     }
 
-    /// The revisions that open jobs name, of both trees.
+    /// Returns the git commits of files and pillar that open jobs refer to.
     pub fn revisions_of_open_jobs(&self) -> BTreeSet<ObjectId> {
         self.live().index.open.values().flat_map(|open| &open.revisions).copied().collect()
     }
 
-    /// The revisions of a tree that every master has to hold.
+    /// Returns the git commits of `tree` that every master must store: the recent revisions of each
+    /// environment, and those that open jobs refer to.
     pub fn usable(&self, tree: TreeKind) -> BTreeSet<ObjectId> {
         self.live().index.usable(tree).collect()
     }
 
-    /// Whether `commit` is one of them.
+    /// Returns whether `commit` is a revision of `tree` that every master must store, because it is
+    /// recent or an open job refers to it.
     pub fn is_usable(&self, tree: TreeKind, commit: ObjectId) -> bool {
         self.live().index.usable(tree).any(|usable| usable == commit)
     }
 }
 
+/// Converts a stored environment to its public form. Returns `None` if it has no revision.
 fn record(row: &EnvironmentRow) -> Option<EnvironmentRecord> {
     let current = row.current()?.clone();
     let earlier = row.revisions.iter().skip(1).cloned().collect();

@@ -1,4 +1,4 @@
-//! Jobs and returns.
+//! Reads jobs, their progress on each minion, and their returns.
 
 use crate::error::StoreError;
 use crate::index::Index;
@@ -15,93 +15,102 @@ use saltern_wire::{JobId, LogIndex, LogicalTime, MasterId, MinionId, Ordinal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Returns that are read before entries may be applied again.
+/// The number of returns that are read under one lock. Log entries can be applied between two
+/// pages.
 const RETURNS_PER_PAGE: usize = 256;
 
-/// Jobs that are read before entries may be applied again.
+/// The number of jobs that are read under one lock. Log entries can be applied between two pages.
 const JOBS_PER_PAGE: usize = 64;
 
-/// One job, whole.
+/// A stored job with the progress of its minions.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JobRecord {
-    /// Its name.
+    /// The job's id.
     pub jid: JobId,
-    /// As it was signed.
+    /// The job with its signature.
     pub signed: Signed<Job>,
-    /// The same, opened. The log vouches for it.
+    /// The decoded content of `signed`. The signature is not verified again, because the job comes
+    /// from the log.
     pub job: Job,
-    /// When apply took it.
+    /// The time at which the job's log entry was applied.
     pub opened: LogicalTime,
-    /// Its place in the log.
+    /// The index of the log entry that opened the job.
     pub revision: LogIndex,
-    /// Who has to answer: the targets that were accepted when it was opened.
+    /// The ordinals of the minions that must return: the targets whose keys were accepted when the
+    /// job was opened.
     pub expected: RoaringBitmap,
-    /// Who has it on disk and has not answered.
+    /// The ordinals of the minions that have stored the job on disk and have not returned yet.
     pub accepted: RoaringBitmap,
-    /// Who has answered with a result, good or bad.
+    /// The ordinals of the minions that have returned a result, successful or not.
     pub answered: RoaringBitmap,
-    /// When the last of them was settled; `None` while a minion owes an answer.
+    /// The time at which the last minion reached a final state, or `None` while a return is
+    /// outstanding.
     pub done: Option<LogicalTime>,
-    /// Where it stands, if it goes to so many of them at a time.
+    /// The progress of the batch, if the job is batched.
     pub batch: Option<BatchView>,
 }
 
-/// One job in a list.
+/// A job as it appears in a list of jobs.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JobSummary {
-    /// Its name.
+    /// The job's id.
     pub jid: JobId,
-    /// As it was signed and opened.
+    /// The decoded content of the signed job.
     pub job: Job,
-    /// When apply took it.
+    /// The time at which the job's log entry was applied.
     pub opened: LogicalTime,
-    /// How many have to answer.
+    /// The number of minions that must return.
     pub targeted: u32,
-    /// How many have answered with a result.
+    /// The number of minions that have returned a result.
     pub returned: u32,
-    /// When the last of them was settled; `None` while a minion owes an answer.
+    /// The time at which the last minion reached a final state, or `None` while a return is
+    /// outstanding.
     pub done: Option<LogicalTime>,
-    /// Where it stands, if it goes to so many of them at a time.
+    /// The progress of the batch, if the job is batched.
     pub batch: Option<BatchView>,
 }
 
-/// A job that one minion owes an answer for.
+/// An open job for which a particular minion has not returned yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Owed {
-    /// Which job.
+    /// The job's id.
     pub jid: JobId,
-    /// Whether the minion has it on disk already: then it is not offered again.
+    /// Whether the minion has already stored the job on disk. If so, the job is not offered again.
     pub accepted: bool,
-    /// When it was opened: an incarnation is offered only what was opened since it enrolled.
+    /// The time at which the job was opened. A reinstalled minion is only offered jobs that were
+    /// opened since it enrolled again.
     pub opened: LogicalTime,
-    /// When acceptance ends.
+    /// The deadline for accepting the job.
     pub expires: LogicalTime,
 }
 
-/// A piece of a return for a job that the truth does not hold.
+/// One part of a return that arrived for a job which is not in the tables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OrphanPart {
-    /// Who returned it.
+    /// The minion that sent the return.
     pub minion: MinionId,
-    /// Its number.
+    /// The minion's ordinal.
     pub ordinal: Ordinal,
-    /// The piece's number, and how many there are.
+    /// The number of this part, and the total number of parts.
     pub part: (u16, u16),
-    /// BLAKE3 of the whole encoded outcome.
+    /// The BLAKE3 hash of the complete encoded outcome.
     pub digest: [u8; 32],
-    /// The piece's bytes.
+    /// The bytes of this part.
     pub body: Vec<u8>,
-    /// The master that carried it into the log.
+    /// The master that proposed this part to the log.
     pub via: MasterId,
-    /// When it was recorded.
+    /// The time at which this part was recorded.
     pub recorded: LogicalTime,
 }
 
 impl Tables {
-    /// One job, with the progress of every minion.
+    /// Returns the job `jid` with the progress of its minions, or `None` if it is not stored.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn job(&self, jid: &JobId) -> Result<Option<JobRecord>, StoreError> {
         self.reading(|live| {
             let Some(row) = job::get(&live.kv, *jid)? else { return Ok(None) };
+
             let mut accepted = RoaringBitmap::new();
             let mut answered = RoaringBitmap::new();
             for (ordinal, row) in job::progress_of(&live.kv, *jid)? {
@@ -137,31 +146,49 @@ impl Tables {
         })
     }
 
-    /// When apply took a job.
+    /// Returns the time at which the job `jid` was opened, or `None` if it is not stored.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn opened(&self, jid: &JobId) -> Result<Option<LogicalTime>, StoreError> {
         self.reading(|live| Ok(job::get(&live.kv, *jid)?.map(|row| row.opened)))
     }
 
-    /// A job as it was signed, to be offered.
+    /// Returns the job `jid` in the signed form that is offered to minions, or `None` if it is not
+    /// stored.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn signed_job(&self, jid: &JobId) -> Result<Option<Signed<Job>>, StoreError> {
         self.reading(|live| Ok(job::get(&live.kv, *jid)?.map(|row| row.job)))
     }
 
-    /// Where each targeted minion stands, by number. Empty if the truth does not hold the job.
+    /// Returns the progress of each minion that the job `jid` targets, sorted by ordinal. The list
+    /// is empty if the job is not stored.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn progress(&self, jid: &JobId) -> Result<Vec<(Ordinal, MinionId, Progress)>, StoreError> {
         self.reading(|live| {
             let Some(row) = job::get(&live.kv, *jid)? else { return Ok(Vec::new()) };
-            let mut settled = job::progress_of(&live.kv, *jid)?.into_iter().peekable();
-            let stand = |number| {
-                let found = settled.next_if(|(ordinal, _)| ordinal.0 == number);
-                let progress = found.map_or(untouched(&row), |(_, row)| row.progress);
-                Some((Ordinal(number), live.index.names.get(&Ordinal(number))?.clone(), progress))
-            };
-            Ok(row.expected.iter().filter_map(stand).collect())
+            let mut stored = job::progress_of(&live.kv, *jid)?.into_iter().peekable();
+
+            // Both sequences are sorted by ordinal. A minion has no row until its progress changes.
+            let mut minions = Vec::new();
+            for ordinal in row.expected.iter().map(Ordinal) {
+                let progress = match stored.next_if(|(other, _)| *other == ordinal) {
+                    Some((_, progress_row)) => progress_row.progress,
+                    None => untouched(&row),
+                };
+                if let Some(minion) = live.index.names.get(&ordinal) {
+                    minions.push((ordinal, minion.clone(), progress));
+                }
+            }
+            Ok(minions)
         })
     }
 
-    /// Where one minion stands, since when; `None` if the job is not held or not for it.
+    /// Returns one minion's progress in the job `jid`, and the time of its last change. Returns
+    /// `None` if the job is not stored or does not target the minion.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn progress_of(
         &self,
         jid: &JobId,
@@ -176,21 +203,26 @@ impl Tables {
         })
     }
 
-    /// All returns of a job, by number. Read in pages: entries are applied in between.
+    /// Reads all returns of the job `jid`, sorted by minion ordinal. They are read in pages, and
+    /// log entries may be applied in between.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn returns(&self, jid: &JobId) -> Result<Vec<ReturnRecord>, StoreError> {
         let mut all: Vec<ReturnRecord> = Vec::new();
         loop {
             let page =
                 self.returns_after(jid, all.last().map(|record| record.ordinal), RETURNS_PER_PAGE)?;
-            let last = page.len() < RETURNS_PER_PAGE;
+            let is_last_page = page.len() < RETURNS_PER_PAGE;
             all.extend(page);
-            if last {
+            if is_last_page {
                 return Ok(all);
             }
         }
     }
 
-    /// Up to `limit` returns of a job with numbers above `after`.
+    /// Reads up to `limit` returns of the job `jid`, from minions whose ordinal is above `after`.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn returns_after(
         &self,
         jid: &JobId,
@@ -205,7 +237,9 @@ impl Tables {
         })
     }
 
-    /// One minion's return.
+    /// Reads one minion's return for the job `jid`, if there is one.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn return_of(
         &self,
         jid: &JobId,
@@ -217,17 +251,21 @@ impl Tables {
         })
     }
 
-    /// How many pieces of answers that contradict the recorded one are kept for this minion and
-    /// job.
+    /// Counts the stored parts of returns from this minion that contradict its recorded return for
+    /// the job `jid`.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn conflicts_of(&self, jid: &JobId, ordinal: Ordinal) -> Result<usize, StoreError> {
         self.reading(|live| returns::conflicts(&live.kv, *jid, ordinal, usize::MAX))
     }
 
-    /// Up to `limit` pieces of returns that came for a job which the truth does not hold.
+    /// Reads up to `limit` parts of returns that arrived for `jid` while no such job was stored.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn orphans(&self, jid: &JobId, limit: usize) -> Result<Vec<OrphanPart>, StoreError> {
         self.reading(|live| {
-            let pieces = returns::pieces(&live.kv, Table::Orphans, *jid, limit)?;
-            let named = |(ordinal, part, row): (Ordinal, u16, returns::ReturnRow)| {
+            let stored_parts = returns::pieces(&live.kv, Table::Orphans, *jid, limit)?;
+            let to_orphan = |(ordinal, part, row): (Ordinal, u16, returns::ReturnRow)| {
                 let minion = live.index.names.get(&ordinal)?.clone();
                 let returns::ReturnRow { digest, parts, body, via, recorded } = row;
                 Some(OrphanPart {
@@ -240,11 +278,14 @@ impl Tables {
                     recorded,
                 })
             };
-            Ok(pieces.into_iter().filter_map(named).collect())
+            Ok(stored_parts.into_iter().filter_map(to_orphan).collect())
         })
     }
 
-    /// Up to `limit` jobs with jids below `before`, newest first; open ones only, if asked for.
+    /// Returns up to `limit` jobs with a jid below `before`, newest first. With `only_open`,
+    /// finished jobs are skipped.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn jobs(
         &self,
         before: Option<JobId>,
@@ -253,16 +294,15 @@ impl Tables {
     ) -> Result<Vec<JobSummary>, StoreError> {
         self.reading(|live| {
             let rows = if only_open {
-                let open = live
-                    .index
-                    .open
-                    .keys()
-                    .rev()
-                    .filter(|jid| before.is_none_or(|before| **jid < before));
-                let rows = open
-                    .take(limit)
-                    .map(|jid| Ok(job::get(&live.kv, *jid)?.map(|row| (*jid, row))));
-                rows.collect::<Result<Vec<_>, StoreError>>()?.into_iter().flatten().collect()
+                let newest_first = live.index.open.keys().rev().copied();
+                let jids = newest_first.filter(|jid| before.is_none_or(|before| *jid < before));
+                let mut rows = Vec::new();
+                for jid in jids.take(limit) {
+                    if let Some(row) = job::get(&live.kv, jid)? {
+                        rows.push((jid, row));
+                    }
+                }
+                rows
             } else {
                 job::newest(&live.kv, before, limit)?
             };
@@ -270,87 +310,95 @@ impl Tables {
         })
     }
 
-    /// The newest job that is for each of these minions, among the newest `looked_max` jobs. A
-    /// minion that none of them is for is not in the answer.
+    /// Returns, for each of `minions`, the newest job that targets it. Only the newest
+    /// `scanned_max` jobs are searched, and a minion that none of them targets is left out.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn newest_jobs_of(
         &self,
         minions: &RoaringBitmap,
-        looked_max: usize,
+        scanned_max: usize,
     ) -> Result<BTreeMap<Ordinal, JobId>, StoreError> {
         let mut found = BTreeMap::new();
-        let mut wanted = minions.clone();
+        let mut remaining = minions.clone();
         let mut before = None;
-        let mut looked = 0;
-        while looked < looked_max && !wanted.is_empty() {
-            let page = JOBS_PER_PAGE.min(looked_max - looked);
-            let rows = self.reading(|live| job::newest(&live.kv, before, page))?;
+        let mut scanned = 0;
+        while scanned < scanned_max && !remaining.is_empty() {
+            let page_size = JOBS_PER_PAGE.min(scanned_max - scanned);
+            let rows = self.reading(|live| job::newest(&live.kv, before, page_size))?;
             let Some((last, _)) = rows.last() else { break };
-            (before, looked) = (Some(*last), looked + rows.len());
+            before = Some(*last);
+            scanned += rows.len();
 
             for (jid, row) in rows {
                 found.extend(
-                    (&wanted & &row.expected).iter().map(|ordinal| (Ordinal(ordinal), jid)),
+                    (&remaining & &row.expected).iter().map(|ordinal| (Ordinal(ordinal), jid)),
                 );
-                wanted -= row.expected;
+                remaining -= row.expected;
             }
         }
 
         Ok(found)
     }
 
-    /// Whether an open job needs prompt ticks. A deployment that waits for absent minions does not.
+    /// Returns whether any open job needs frequent ticks (log entries that advance time). A
+    /// deployment that only waits for offline minions does not.
     pub fn needs_ticks(&self) -> bool {
         self.live().index.open.values().any(|open| open.scope.is_none() || open.is_killed())
     }
 
-    /// Jids of jobs that at least one minion owes an answer for, oldest first.
+    /// Returns the ids of the jobs that still wait for a return, oldest first.
     pub fn open_jobs(&self) -> Vec<JobId> {
         self.live().index.open.keys().copied().collect()
     }
 
-    /// What one minion owes an answer for, oldest first, but for jobs in which its turn has not
-    /// come. Looks at every open job, in memory: one bit each.
+    /// Returns the open jobs for which the minion `ordinal` has not returned yet, oldest first.
+    /// Batched jobs in which the minion has no slot yet are left out.
+    ///
+    /// This checks every open job, but only in its in-memory bitmaps.
     pub fn open_jobs_for(&self, ordinal: Ordinal) -> Vec<Owed> {
         let live = self.live();
-        let owed = live.index.open.iter();
-        let owed = owed.filter(|(_, open)| {
+        let jobs = live.index.open.iter();
+        let jobs = jobs.filter(|(_, open)| {
             let may_accept = open.waiting.contains(ordinal.0) && !open.is_killed();
             may_accept || open.accepted.contains(ordinal.0)
         });
 
-        let owed = owed.map(|(jid, open)| Owed {
+        let jobs = jobs.map(|(jid, open)| Owed {
             jid: *jid,
             accepted: open.accepted.contains(ordinal.0),
             opened: open.opened,
             expires: open.expires,
         });
-        owed.collect()
+        jobs.collect()
     }
 
-    /// Who may accept an open job and has not yet, for the sweep that offers it again; `None` if
-    /// the job is not open.
+    /// Returns the minions that may accept the job `jid` but have not yet, so that it can be
+    /// offered to them again. Returns `None` if the job is not open.
     pub fn waiting_for(&self, jid: &JobId) -> Option<RoaringBitmap> {
         let live = self.live();
         let open = live.index.open.get(jid)?;
         Some(if open.is_killed() { RoaringBitmap::new() } else { open.waiting.clone() })
     }
 
-    /// How many of these jobs are not open: unknown, forgotten, or done.
+    /// Counts the `jids` that are not open, because they are unknown, purged or finished.
     pub fn count_closed<'a>(&self, jids: impl Iterator<Item = &'a JobId>) -> usize {
         let live = self.live();
         jids.filter(|jid| !live.index.open.contains_key(jid)).count()
     }
 
-    /// The largest jid that was ever opened, held or not.
+    /// Returns the largest jid that was ever opened, even if that job has been purged.
     pub fn newest_job(&self) -> Option<JobId> {
         self.live().index.newest_job
     }
 }
 
+/// Decodes a stored job without verifying its signature. Fails with `Corrupt` if it is malformed.
 fn peek(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
     job.peek().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))
 }
 
+/// Builds the public record of a return from its stored `row`, adding the minion's id.
 fn record(
     kv: &Arc<dyn Kv>,
     index: &Index,
@@ -369,11 +417,13 @@ fn record(
     returns::record(kv, jid, ordinal, minion, row)
 }
 
-/// Where a minion without a row stands.
+/// Returns the progress of a targeted minion that has no progress row yet.
 fn untouched(row: &job::JobRow) -> Progress {
     if row.holds() { Progress::Held } else { Progress::Waiting }
 }
 
+/// Builds the list entry for the job `jid`. Fails with `Corrupt` if the job is neither open nor
+/// finished.
 fn summary(
     kv: &Arc<dyn Kv>,
     index: &Index,

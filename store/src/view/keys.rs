@@ -1,4 +1,7 @@
-//! Keys, names and numbers of minions.
+//! Reads the keys, ids and ordinals of minions.
+//!
+//! An ordinal is a dense number that a minion gets when its key is accepted. Ordinals are never
+//! reused.
 
 use crate::command::CommandError;
 use crate::error::StoreError;
@@ -9,78 +12,89 @@ use saltern_wire::key::KeyRecord;
 use saltern_wire::{LogicalTime, MinionId, Ordinal};
 
 impl Tables {
-    /// Every key that is not denied, by id: accepted, pending and rejected ones.
+    /// Returns all accepted, pending and rejected keys, sorted by minion id. Denied keys are not
+    /// included.
     pub fn keys(&self) -> Vec<KeyRecord> {
         self.live().index.keys.values().cloned().collect()
     }
 
-    /// The key of `minion` that is not denied.
+    /// Returns the accepted, pending or rejected key of `minion`.
     pub fn key(&self, minion: &MinionId) -> Option<KeyRecord> {
         self.live().index.keys.get(minion).cloned()
     }
 
-    /// When two agents were found under the key of `minion`, if no operator has decided since.
+    /// Returns the time at which two agents were found to use the key of `minion`. Returns `None`
+    /// if that never happened, or if an operator has resolved it.
     pub fn cloned_since(&self, minion: &MinionId) -> Option<LogicalTime> {
         self.live().index.keys.get(minion)?.cloned
     }
 
-    /// How many minions that is true of.
+    /// Counts the minions whose key was found in use by two agents, and for which no operator has
+    /// resolved that yet.
     pub fn count_cloned(&self) -> u64 {
         self.live().index.keys.values().filter(|key| key.cloned.is_some()).count() as u64
     }
 
-    /// Refuses one more pending key from `source` as apply would, if there is no place for it.
+    /// Checks whether there is capacity for one more pending key from the network address `source`.
+    ///
+    /// Fails with the error that applying the key's submission would give if a limit is reached.
     pub fn check_pending(&self, source: Option<&String>) -> Result<(), CommandError> {
         machine::key::check_pending(&self.live().index, source)
     }
 
-    /// Every denied key, by id.
+    /// Returns all denied keys, sorted by minion id.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn denied(&self) -> Result<Vec<KeyRecord>, StoreError> {
         self.reading(|live| table::key::denied_all(&live.kv))
     }
 
-    /// The denied keys of `minion`.
+    /// Returns the denied keys of `minion`.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn denied_of(&self, minion: &MinionId) -> Result<Vec<KeyRecord>, StoreError> {
         self.reading(|live| table::key::denied_of(&live.kv, minion))
     }
 
-    /// The accepted minion with this number.
+    /// Returns the id of the minion with this ordinal, if its key is currently accepted.
     pub fn minion_by_ordinal(&self, ordinal: Ordinal) -> Option<MinionId> {
         let live = self.live();
-        live.index
-            .accepted
-            .contains(ordinal.0)
-            .then(|| live.index.names.get(&ordinal).cloned())
-            .flatten()
+        if !live.index.accepted.contains(ordinal.0) {
+            return None;
+        }
+        live.index.names.get(&ordinal).cloned()
     }
 
-    /// The name that this number was given to, whether its key is still there or not.
+    /// Returns the id of the minion that was given this ordinal, even if its key has been deleted.
     pub fn name_of(&self, ordinal: Ordinal) -> Option<MinionId> {
         self.live().index.names.get(&ordinal).cloned()
     }
 
-    /// Every number that a minion with a `wanted` id has or had. Stops at the first error of
-    /// `wanted`.
+    /// Returns all ordinals, current or former, of the minions whose id passes `filter`.
+    ///
+    /// Fails with the first error that `filter` returns.
     pub fn ordinals_ever<E>(
         &self,
-        mut wanted: impl FnMut(&MinionId) -> Result<bool, E>,
+        mut filter: impl FnMut(&MinionId) -> Result<bool, E>,
     ) -> Result<RoaringBitmap, E> {
         let names = self.live().index.names.clone();
         let mut found = RoaringBitmap::new();
         for (ordinal, id) in names.iter() {
-            found.extend(wanted(id)?.then_some(ordinal.0));
+            if filter(id)? {
+                found.insert(ordinal.0);
+            }
         }
         Ok(found)
     }
 
-    /// The number of an accepted minion.
+    /// Returns the ordinal of `minion`, or `None` if its key is not accepted.
     pub fn ordinal_of(&self, minion: &MinionId) -> Option<Ordinal> {
         let live = self.live();
         let ordinal = live.index.keys.get(minion)?.ordinal?;
         live.index.accepted.contains(ordinal.0).then_some(ordinal)
     }
 
-    /// Accepted minions, by number.
+    /// Returns the ordinals and ids of all accepted minions, sorted by ordinal.
     pub fn accepted(&self) -> Vec<(Ordinal, MinionId)> {
         let live = self.live();
         let named =
@@ -88,7 +102,7 @@ impl Tables {
         live.index.accepted.iter().filter_map(named).collect()
     }
 
-    /// Numbers of accepted minions.
+    /// Returns the ordinals of all accepted minions.
     pub fn accepted_ordinals(&self) -> RoaringBitmap {
         self.live().index.accepted.clone()
     }

@@ -1,4 +1,4 @@
-//! Grains and mine data.
+//! Reads the grains and mine data that minions have reported.
 
 use crate::error::StoreError;
 use crate::table::overlay::Read;
@@ -9,23 +9,29 @@ use saltern_wire::mine::{MineEntry, MineStamp};
 use saltern_wire::pillar::set_labels;
 use saltern_wire::{LogicalTime, Map, MinionId, Ordinal, Value};
 
-/// What an accepted minion last said about itself.
+/// The grains and version that an accepted minion last reported.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FactsRecord {
-    /// Its incarnation: another one means a reinstalled machine.
+    /// The random number that identifies the minion's data directory. A new value means that the
+    /// machine was reinstalled.
     pub incarnation: u64,
-    /// From when on jobs may be offered to this incarnation: only those opened at that time or
-    /// later. For a minion's first incarnation it is the acceptance of its key.
+    /// The time at which this incarnation (installation) of the minion enrolled. It is only offered
+    /// jobs that were opened at or after this time.
+    ///
+    /// For a minion's first incarnation, this is when its key was accepted.
     pub enrolled: LogicalTime,
-    /// When it said so.
+    /// The time of the minion's report.
     pub reported: LogicalTime,
-    /// Its program version.
+    /// The version of the minion's program.
     pub version: String,
-    /// Its grains, with its labels.
+    /// The minion's grains, including the labels that operators have set.
     pub facts: Map,
 }
 
-/// The one place where grains are read, so that no reader sees labels that a minion made up.
+/// Reads a minion's last report, and replaces the labels in its grains with those that operators
+/// have set.
+///
+/// Grains are read through this function, so that no reader sees labels that a minion made up.
 fn labelled(read: &impl Read, ordinal: Ordinal) -> Result<Option<FactsRecord>, StoreError> {
     let Some(row) = facts::get(read, ordinal)? else { return Ok(None) };
     let facts::FactsRow { incarnation, enrolled, reported, version, mut facts, history: _ } = row;
@@ -34,19 +40,27 @@ fn labelled(read: &impl Read, ordinal: Ordinal) -> Result<Option<FactsRecord>, S
 }
 
 impl Tables {
-    /// What an accepted minion last said about itself; `None` if it is not accepted or has said
-    /// nothing yet.
+    /// Returns the grains and version that `minion` last reported, or `None` if it is not accepted
+    /// or has not reported yet.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn facts(&self, minion: &MinionId) -> Result<Option<FactsRecord>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
         self.reading(|live| labelled(&live.kv, ordinal))
     }
 
-    /// The newest values that `of` (those of them that are accepted) have reported under
-    /// `function`, by minion id.
-    pub fn mine(&self, of: &RoaringBitmap, function: &str) -> Result<Vec<MineEntry>, StoreError> {
+    /// Returns the latest mine values of `function` from the accepted minions among `minions`,
+    /// sorted by minion id.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn mine(
+        &self,
+        minions: &RoaringBitmap,
+        function: &str,
+    ) -> Result<Vec<MineEntry>, StoreError> {
         self.reading(|live| {
             let mut entries = Vec::new();
-            for number in of & &live.index.accepted {
+            for number in minions & &live.index.accepted {
                 let Some(minion) = live.index.names.get(&Ordinal(number)) else { continue };
                 let Some(row) = mine::get(&live.kv, Ordinal(number), function)? else { continue };
                 if let Some(value) = row.value {
@@ -59,18 +73,22 @@ impl Tables {
         })
     }
 
-    /// Everything that one accepted minion has reported, by function.
+    /// Returns all mine values of `minion`, sorted by function. The list is empty if the minion is
+    /// not accepted.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn mine_of(&self, minion: &MinionId) -> Result<Vec<MineEntry>, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(Vec::new()) };
         let rows = self.reading(|live| mine::of(&live.kv, ordinal))?;
-        let entry = |(function, row): (String, mine::MineRow)| {
+        let to_entry = |(function, row): (String, mine::MineRow)| {
             Some(entry(minion, function, row.value?, row.stamp))
         };
-        Ok(rows.into_iter().filter_map(entry).collect())
+        Ok(rows.into_iter().filter_map(to_entry).collect())
     }
 }
 
-fn entry(minion: &MinionId, function: String, held: Value, stamp: MineStamp) -> MineEntry {
-    let (value, readers) = saltern_wire::mine::open(held);
+/// Builds a mine entry, splitting the `stored` value into the data and its `allow_tgt`.
+fn entry(minion: &MinionId, function: String, stored: Value, stamp: MineStamp) -> MineEntry {
+    let (value, readers) = saltern_wire::mine::open(stored);
     MineEntry { minion: minion.clone(), function, value, stamp, readers }
 }

@@ -1,7 +1,7 @@
-//! What can be read of the truth: methods of [`Tables`], answers by value.
+//! The read methods of [`Tables`]. They return owned values.
 //!
-//! Each call sees a whole number of applied calls and delays applying while it runs, so that long
-//! lists are read in pages. Two calls may see different revisions, unless both are made within
+//! A read never sees a partly applied batch of entries. It blocks applying while it runs, so long
+//! lists are read in pages. Two reads may see different log indexes, unless both run within
 //! [`Tables::at_one_revision`].
 
 mod access;
@@ -28,7 +28,7 @@ use crate::tables::Tables;
 use saltern_wire::LogIndex;
 
 impl Tables {
-    /// The index of the last applied entry, as clients see it.
+    /// Returns the index of the last applied entry, which the API calls the revision.
     pub fn revision(&self) -> LogIndex {
         LogIndex(self.applied_index())
     }

@@ -1,4 +1,4 @@
-//! Labels and sealed secrets.
+//! Reads the labels that operators set on minions, and the sealed (encrypted) pillar secrets.
 
 use crate::error::StoreError;
 use crate::pillar::SealedSecret;
@@ -8,18 +8,25 @@ use saltern_wire::pillar::{Labels, set_labels};
 use saltern_wire::{LogicalTime, Map, MinionId, Ordinal};
 
 impl Tables {
-    /// The labels of a minion; none if it is not accepted.
+    /// Returns the labels of `minion`. They are empty if the minion is not accepted.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn labels(&self, minion: &MinionId) -> Result<Labels, StoreError> {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(Labels::new()) };
         self.reading(|live| pillar::labels(&live.kv, ordinal))
     }
 
-    /// The labels of a minion by its number; `None` if it never had any.
+    /// Returns the labels of the minion `ordinal`, or `None` if it never had any.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn labels_if_any(&self, ordinal: Ordinal) -> Result<Option<Labels>, StoreError> {
         self.reading(|live| pillar::labels_if_any(&live.kv, ordinal))
     }
 
-    /// The grains of a minion with its labels, which it may have before it has reported anything.
+    /// Returns the grains of `minion`, including its labels. A minion that has not reported any
+    /// grains yet may still have labels.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn grains(&self, minion: &MinionId) -> Result<Map, StoreError> {
         if let Some(record) = self.facts(minion)? {
             return Ok(record.facts);
@@ -29,10 +36,12 @@ impl Tables {
         Ok(grains)
     }
 
-    /// Returns the grains that a minion had reported at `time`, without labels.
+    /// Returns the grains that `minion` had reported at `time`, without labels.
     ///
-    /// Returns `None` if it had reported none by then, or has changed them so much since that the
-    /// former ones are forgotten.
+    /// Returns `None` if it had reported none by then, or if they have changed so much since that
+    /// the old values are no longer stored.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn grains_at(
         &self,
         minion: &MinionId,
@@ -41,21 +50,30 @@ impl Tables {
         let Some(ordinal) = self.ordinal_of(minion) else { return Ok(None) };
         let row = self.reading(|live| facts::get(&live.kv, ordinal))?;
         let mut grains = row.and_then(|row| row.history().at(time, row.facts));
-        grains.iter_mut().for_each(|grains| set_labels(grains, &Labels::new()));
+        if let Some(grains) = &mut grains {
+            set_labels(grains, &Labels::new());
+        }
         Ok(grains.filter(|grains| !grains.is_empty()))
     }
 
-    /// One secret.
+    /// Returns the encrypted pillar secret `name`, if it exists.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn sealed_secret(&self, name: &str) -> Result<Option<SealedSecret>, StoreError> {
         self.reading(|live| pillar::secret(&live.kv, name))
     }
 
-    /// All secrets, by name.
+    /// Returns all encrypted pillar secrets, sorted by name.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn sealed_secrets(&self) -> Result<Vec<SealedSecret>, StoreError> {
         self.reading(|live| pillar::secrets(&live.kv))
     }
 
-    /// When a secret or its readers last changed; `None` if there never was one.
+    /// Returns the time at which a pillar secret or its set of readers last changed, or `None` if
+    /// no secret was ever stored.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn secrets_changed(&self) -> Result<Option<LogicalTime>, StoreError> {
         self.reading(|live| pillar::secrets_changed(&live.kv))
     }

@@ -14,14 +14,14 @@ use saltern_wire::target::{Budget, Matcher, OverBudget, Target, TargetError};
 use saltern_wire::{Map, MinionId};
 use std::collections::BTreeMap;
 
-/// What an entry of mine data weighs beyond its texts, in bytes: field names and stamp.
+/// The approximate size of a mine entry's field names and stamp in a response, in bytes.
 const MINE_ENTRY_OVERHEAD: usize = 64;
 
-/// Minions whose mine values are read at one time. A value of 256 KiB can take 10 MiB once it is
-/// decoded.
+/// The number of minions whose mine values are read at once. It is small because a value of 256 KiB
+/// can take 10 MiB once it is decoded.
 const MINE_STEP: usize = 2;
 
-/// Why minions were not selected, or their mine values not read.
+/// An error from matching a target against the minions, or from reading their mine values.
 #[derive(Debug, thiserror::Error)]
 pub enum SelectError {
     /// The target is invalid or too expensive.
@@ -32,6 +32,7 @@ pub enum SelectError {
         "the target is too expensive: it needs {over}, most of them for the grains of {minion}; \
          use simpler patterns, or write it as -C 'not {minion} and (…)'"
     )]
+    /// The matching budget ran out, and most of it was spent on the grains of one minion.
     Grains {
         /// The limit that was reached.
         over: OverBudget,
@@ -43,6 +44,7 @@ pub enum SelectError {
         "checking who may read these mine values needs {over}; \
          the most expensive allow_tgt is that of {minion}: simplify it, or narrow the target"
     )]
+    /// The matching budget ran out while the `allow_tgt` targets of mine values were checked.
     Readers {
         /// The limit that was reached.
         over: OverBudget,
@@ -54,10 +56,11 @@ pub enum SelectError {
         "the mine values of {function:.128} for this target exceed {bytes_max} bytes: \
          narrow the target"
     )]
+    /// The mine values exceed the size limit of the response.
     Large {
         /// The mine function.
         function: String,
-        /// The limit of the answer.
+        /// The size limit of the response, in bytes.
         bytes_max: usize,
     },
     /// The tables cannot be read.
@@ -71,48 +74,52 @@ impl From<OverBudget> for SelectError {
     }
 }
 
-/// A minion that asks for mine values.
+/// A minion that requests the mine values of other minions.
 #[derive(Debug)]
 pub struct MineReader<'a> {
-    /// Its id.
+    /// The requesting minion's id.
     pub minion: &'a MinionId,
-    /// Its grains.
+    /// The requesting minion's grains.
     pub grains: &'a Map,
-    /// The budget of its request, which pays for every `allow_tgt` that is matched.
+    /// The matching budget of the request. Every `allow_tgt` that is checked is charged to it.
     pub budget: &'a mut Budget,
 }
 
 impl Tables {
-    /// Returns the ordinals of the accepted minions in `sight` that `matcher` means, whether they
-    /// are connected or not.
+    /// Returns the ordinals of the accepted minions within `scope` that match `matcher`, whether
+    /// they are connected or not.
     ///
-    /// Minions outside `sight` are not matched at all, so not even a spent budget says anything
+    /// Minions outside `scope` are not matched at all, so even an exhausted budget reveals nothing
     /// about their grains.
+    ///
+    /// Fails if `budget` runs out or if the tables cannot be read.
     pub fn select(
         &self,
         matcher: &Matcher,
-        sight: &Sight,
+        scope: &Sight,
         budget: &mut Budget,
     ) -> Result<RoaringBitmap, SelectError> {
+        // A plain list of ids is looked up directly.
         if let Some(listed) = matcher.listed() {
-            let ids = listed.filter_map(|name| MinionId::new(name).ok()).filter(|id| sight.has(id));
+            let ids = listed.filter_map(|name| MinionId::new(name).ok()).filter(|id| scope.has(id));
             return Ok(ids
                 .filter_map(|id| self.ordinal_of(&id))
                 .map(|ordinal| ordinal.0)
                 .collect());
         }
 
+        // Track the minion that took the most steps, so that an error can name it.
         let accepted = self.accepted();
         let mut found = RoaringBitmap::new();
         let mut costliest = (0, None);
-        for (ordinal, id) in accepted.iter().filter(|(_, id)| sight.has(id)) {
+        for (ordinal, id) in accepted.iter().filter(|(_, id)| scope.has(id)) {
             let grains = if matcher.needs_grains() { self.grains(id)? } else { Map::new() };
             let steps_before = budget.steps();
-            let is_meant = matcher.matches(id, &grains, budget);
+            let is_match = matcher.matches(id, &grains, budget);
             costliest = costliest.max((budget.steps() - steps_before, Some(id)));
 
-            match (is_meant, costliest) {
-                (Ok(is_meant), _) => found.extend(is_meant.then_some(ordinal.0)),
+            match (is_match, costliest) {
+                (Ok(is_match), _) => found.extend(is_match.then_some(ordinal.0)),
                 (Err(over), (steps, Some(minion)))
                     if matcher.needs_grains() && steps > budget.steps() / 2 =>
                 {
@@ -125,15 +132,16 @@ impl Tables {
         Ok(found)
     }
 
-    /// Returns the values that the minions `of` have reported under `function`, sorted by minion
-    /// id.
+    /// Returns the mine values of `function` from `minions`, sorted by minion id.
     ///
     /// A `reader` gets only the values that it may read, without their `allow_tgt`. Operators pass
-    /// `None` and get all. Fails if the values are longer than `bytes_max` as JSON, or if the
-    /// reader's budget runs out.
+    /// `None` and get all values.
+    ///
+    /// Fails if the values are longer than `bytes_max` as JSON, if the reader's budget runs out, or
+    /// if the tables cannot be read.
     pub fn gather_mine(
         &self,
-        of: &RoaringBitmap,
+        minions: &RoaringBitmap,
         function: &str,
         reader: Option<MineReader<'_>>,
         bytes_max: usize,
@@ -143,10 +151,11 @@ impl Tables {
         let mut gathered = Vec::new();
         let mut bytes = 0;
 
-        let mut left = of.iter().peekable();
-        while left.peek().is_some() {
-            let some: RoaringBitmap = left.by_ref().take(MINE_STEP).collect();
-            for mut entry in self.mine(&some, function)? {
+        // Read a few minions at a time, to bound memory and to release the lock in between.
+        let mut remaining = minions.iter().peekable();
+        while remaining.peek().is_some() {
+            let chunk: RoaringBitmap = remaining.by_ref().take(MINE_STEP).collect();
+            for mut entry in self.mine(&chunk, function)? {
                 if let Some(check) = &mut check
                     && let Some(readers) = entry.readers.take()
                     && !check.allows(&entry.minion, &readers)?
@@ -167,7 +176,7 @@ impl Tables {
     }
 }
 
-/// Returns about how long `entry` is in an answer, in bytes.
+/// Returns the approximate size of `entry` in a response, in bytes.
 fn weight(entry: &MineEntry) -> usize {
     let readers = entry.readers.as_ref().map_or(0, |readers| readers.expression.len());
     entry.value.to_string().len()
@@ -188,8 +197,8 @@ struct ReadCheck<'a> {
 }
 
 impl ReadCheck<'_> {
-    /// Returns whether `readers`, the `allow_tgt` of `owner`, means the reader. A malformed one
-    /// means no minion.
+    /// Returns whether the requesting minion matches `readers`, which is the `allow_tgt` of
+    /// `owner`. A malformed target matches no minion.
     fn allows(&mut self, owner: &MinionId, readers: &Target) -> Result<bool, SelectError> {
         let mut hasher = blake3::Hasher::new();
         hasher

@@ -1,5 +1,5 @@
-//! Who may do what, as apply decides it: the grant that the truth holds at that place of the log,
-//! and nothing else.
+//! Tests of authorisation when a command is applied. Only the permissions that the tables hold at
+//! that log position count.
 
 use crate::world::{Bench, World, accept, bootstrap_at, digest, id, job, set, sign, submit, take};
 use saltern_store::command::{
@@ -16,6 +16,7 @@ fn token(number: u8) -> ApiToken {
     ApiToken::from_random([number; 40])
 }
 
+/// Builds the command that creates the API token `number`.
 fn create(number: u8, name: &str, grant: Grant, ttl_ms: u64) -> Command {
     let token = token(number);
     let id = token.id;
@@ -28,8 +29,8 @@ fn operator(functions: &[&str], targets: &[&str]) -> Grant {
     Grant { functions: texts(functions), targets: texts(targets), ..Grant::of(Role::Operator) }
 }
 
-/// An actor with token `number`. It claims more rights than any token has: the claim must not
-/// count.
+/// Returns an actor with the API token `number`. The actor claims the admin role, which the store
+/// must ignore in favour of the token's own permissions.
 fn bearer(number: u8, name: &str) -> Actor {
     Actor { name: name.into(), role: Role::Admin, token: Some(token(number).id) }
 }
@@ -38,53 +39,62 @@ fn root() -> Actor {
     Actor { name: "root".into(), role: Role::Admin, token: None }
 }
 
-/// web1, web2 and db1 are accepted as 1, 2 and 3; `ci` may run `test.*` on `web*`, `eve` may look.
-fn world(bench: &Bench) -> World {
-    let mut world = World::new(bench);
-    world.run(bootstrap_at(LEVEL)).unwrap();
-    world.enrol(&["web1", "web2", "db1"]);
-    world.run_as(root(), create(1, "ci", operator(&["test.*"], &["web*"]), 3_600_000)).unwrap();
-    world.run_as(root(), create(2, "eve", Grant::viewer(), 3_600_000)).unwrap();
-    world.run_as(root(), create(3, "ann", Grant::admin(), 3_600_000)).unwrap();
-    world
+/// Creates a replica with the accepted minions web1, web2 and db1 (ordinals 1 to 3) and three API
+/// tokens. `ci` (1) may run `test.*` on `web*`, `eve` (2) is a viewer, and `ann` (3) is an admin.
+fn world(storage: &Bench) -> World {
+    let mut replica = World::new(storage);
+    replica.run(bootstrap_at(LEVEL)).unwrap();
+    replica.enrol(&["web1", "web2", "db1"]);
+    replica.run_as(root(), create(1, "ci", operator(&["test.*"], &["web*"]), 3_600_000)).unwrap();
+    replica.run_as(root(), create(2, "eve", Grant::viewer(), 3_600_000)).unwrap();
+    replica.run_as(root(), create(3, "ann", Grant::admin(), 3_600_000)).unwrap();
+    replica
 }
 
-fn open(world: &mut World, actor: Actor, slot: u64, function: &str, ordinals: &[u32]) -> Applied {
-    let mut job = job(world.now, slot, ordinals, 60_000);
+/// Opens a job that runs `function` on the minions `ordinals`, as `actor`. `slot` makes the jid
+/// unique.
+fn open(replica: &mut World, actor: Actor, slot: u64, function: &str, ordinals: &[u32]) -> Applied {
+    let mut job = job(replica.now, slot, ordinals, 60_000);
     job.function = function.into();
-    world.run_as(actor, Command::Job(JobCommand::Open { job: sign(&job) }))
+    replica.run_as(actor, Command::Job(JobCommand::Open { job: sign(&job) }))
 }
 
-fn denied(applied: Applied, words: &str) {
+/// Asserts that a command was denied with a reason that contains `expected`.
+fn denied(applied: Applied, expected: &str) {
     match applied {
-        Err(CommandError::Denied(cause)) => assert!(cause.contains(words), "{words}: {cause}"),
-        other => panic!("{words}: {other:?}"),
+        Err(CommandError::Denied(reason)) => {
+            assert!(reason.contains(expected), "{expected}: {reason}")
+        }
+        other => panic!("{expected}: {other:?}"),
     }
 }
 
 #[test]
 fn an_operator_runs_what_its_patterns_name_on_whom_they_name_and_nothing_else() {
-    for bench in Bench::both() {
-        let mut world = world(&bench);
+    for storage in Bench::both() {
+        let mut replica = world(&storage);
         let ci = || bearer(1, "ci");
         assert!(matches!(
-            open(&mut world, ci(), 1, "test.ping", &[1, 2]),
+            open(&mut replica, ci(), 1, "test.ping", &[1, 2]),
             Ok(Reply::Opened { .. })
         ));
 
-        denied(open(&mut world, ci(), 2, "cmd.run", &[1]), "may not run cmd.run");
-        denied(open(&mut world, ci(), 3, "test.ping", &[1, 3]), "may not reach db1");
-        denied(open(&mut world, ci(), 4, "test.ping", &[]), "empty target set");
-        denied(open(&mut world, ci(), 5, "test.ping", &[1, 77]), "a minion without a name");
-        denied(world.run_as(ci(), accept("web1")), "needs the role admin");
-        denied(world.run_as(ci(), set("keep_jobs_seconds", json!(1))), "needs the role admin");
-        denied(open(&mut world, bearer(2, "eve"), 6, "test.ping", &[1]), "needs the role operator");
+        denied(open(&mut replica, ci(), 2, "cmd.run", &[1]), "may not run cmd.run");
+        denied(open(&mut replica, ci(), 3, "test.ping", &[1, 3]), "may not reach db1");
+        denied(open(&mut replica, ci(), 4, "test.ping", &[]), "empty target set");
+        denied(open(&mut replica, ci(), 5, "test.ping", &[1, 77]), "a minion without a name");
+        denied(replica.run_as(ci(), accept("web1")), "needs the role admin");
+        denied(replica.run_as(ci(), set("keep_jobs_seconds", json!(1))), "needs the role admin");
+        denied(
+            open(&mut replica, bearer(2, "eve"), 6, "test.ping", &[1]),
+            "needs the role operator",
+        );
         assert!(matches!(
-            open(&mut world, bearer(3, "ann"), 7, "cmd.run", &[3]),
+            open(&mut replica, bearer(3, "ann"), 7, "cmd.run", &[3]),
             Ok(Reply::Opened { .. })
         ));
         assert!(
-            matches!(open(&mut world, root(), 8, "cmd.run", &[]), Err(CommandError::NoTargets)),
+            matches!(open(&mut replica, root(), 8, "cmd.run", &[]), Err(CommandError::NoTargets)),
             "not a matter of rights"
         );
     }
@@ -92,54 +102,59 @@ fn an_operator_runs_what_its_patterns_name_on_whom_they_name_and_nothing_else() 
 
 #[test]
 fn only_an_actor_that_may_run_a_job_may_hold_and_end_it() {
-    let mut world = world(&Bench::memory());
-    let jid = |world: &World, slot| JobId::mint(world.now, slot);
-    open(&mut world, root(), 1, "test.ping", &[1, 2]).unwrap();
-    open(&mut world, root(), 2, "cmd.run", &[1]).unwrap();
-    let own = jid(&world, 1);
-    let other = jid(&world, 2);
+    let mut replica = world(&Bench::memory());
+    let jid = |replica: &World, slot| JobId::mint(replica.now, slot);
+    open(&mut replica, root(), 1, "test.ping", &[1, 2]).unwrap();
+    open(&mut replica, root(), 2, "cmd.run", &[1]).unwrap();
+    let own = jid(&replica, 1);
+    let other = jid(&replica, 2);
     let end = |jid| Command::Job(JobCommand::End { jid, by: "ci".into() });
 
-    let kill = |world: &mut World, slot, jid: JobId, ordinals: &[u32]| {
-        let mut job = job(world.now, slot, ordinals, 60_000);
+    let kill = |replica: &mut World, slot, jid: JobId, ordinals: &[u32]| {
+        let mut job = job(replica.now, slot, ordinals, 60_000);
         job.function = "saltutil.kill_job".into();
         job.arguments = vec![Value::String(jid.to_string())];
-        world.run_as(bearer(1, "ci"), Command::Job(JobCommand::Open { job: sign(&job) }))
+        replica.run_as(bearer(1, "ci"), Command::Job(JobCommand::Open { job: sign(&job) }))
     };
 
-    denied(world.run_as(bearer(1, "ci"), end(other)), "may not run cmd.run");
-    denied(kill(&mut world, 3, other, &[1]), "may not run cmd.run");
-    denied(kill(&mut world, 4, own, &[3]), "may not reach db1");
+    // `ci` can neither kill a job whose function it may not run, nor kill on a minion outside its
+    // targets.
+    denied(replica.run_as(bearer(1, "ci"), end(other)), "may not run cmd.run");
+    denied(kill(&mut replica, 3, other, &[1]), "may not run cmd.run");
+    denied(kill(&mut replica, 4, own, &[3]), "may not reach db1");
 
-    // The same job by the name of the parameter.
-    let mut named = job(world.now, 7, &[1], 60_000);
+    // Passing the jid as a keyword argument does not bypass the check.
+    let mut named = job(replica.now, 7, &[1], 60_000);
     named.function = "saltutil.kill_job".into();
-    (named.arguments, named.keywords) =
-        (Vec::new(), Map::from_iter([("jid".to_owned(), other.to_string().into())]));
+    named.arguments = Vec::new();
+    named.keywords = Map::from_iter([("jid".to_owned(), other.to_string().into())]);
     let named = Command::Job(JobCommand::Open { job: sign(&named) });
-    denied(world.run_as(bearer(1, "ci"), named), "may not run cmd.run");
-    let absent = jid(&world, 99);
-    denied(kill(&mut world, 5, absent, &[1]), "may not run saltutil.kill_job");
-    assert!(matches!(kill(&mut world, 6, own, &[1]), Ok(Reply::Opened { .. })));
-    assert_eq!(world.run_as(bearer(1, "ci"), end(own)), Ok(Reply::Done));
+    denied(replica.run_as(bearer(1, "ci"), named), "may not run cmd.run");
+
+    // An unknown jid grants nothing, but a job that `ci` could have started may be killed.
+    let absent = jid(&replica, 99);
+    denied(kill(&mut replica, 5, absent, &[1]), "may not run saltutil.kill_job");
+    assert!(matches!(kill(&mut replica, 6, own, &[1]), Ok(Reply::Opened { .. })));
+    assert_eq!(replica.run_as(bearer(1, "ci"), end(own)), Ok(Reply::Done));
 }
 
-/// `mine.send` runs a function, and its value can be read by others.
+/// Checks the function that `mine.send` is given, because the minion runs it and others can read
+/// its value.
 #[test]
 fn an_actor_may_send_to_the_mine_only_functions_that_it_may_run() {
-    let mut world = world(&Bench::memory());
-    world
+    let mut replica = world(&Bench::memory());
+    replica
         .run_as(root(), create(9, "miner", operator(&["mine.*", "test.*"], &["*"]), 3_600_000))
         .unwrap();
 
     let mut send = |slot, arguments: &[&str], keywords: &[(&str, &str)]| {
-        let mut job = job(world.now, slot, &[1], 60_000);
+        let mut job = job(replica.now, slot, &[1], 60_000);
         job.function = "mine.send".into();
         job.arguments = arguments.iter().map(|text| Value::from(*text)).collect();
         job.keywords =
             keywords.iter().map(|(name, text)| ((*name).to_owned(), Value::from(*text))).collect();
         job.nested = job.invocation().nested();
-        world.run_as(bearer(9, "miner"), Command::Job(JobCommand::Open { job: sign(&job) }))
+        replica.run_as(bearer(9, "miner"), Command::Job(JobCommand::Open { job: sign(&job) }))
     };
 
     denied(send(1, &["cmd.run", "id"], &[]), "may not run cmd.run");
@@ -150,112 +165,117 @@ fn an_actor_may_send_to_the_mine_only_functions_that_it_may_run() {
 
 #[test]
 fn a_token_that_was_revoked_or_has_ended_does_nothing_from_that_entry_on() {
-    for bench in Bench::both() {
-        let mut world = world(&bench);
+    for storage in Bench::both() {
+        let mut replica = world(&storage);
         let revoke = |number| Command::Access(AccessCommand::Revoke { id: token(number).id });
-        denied(world.run_as(bearer(1, "ci"), revoke(2)), "needs the role admin");
-        assert_eq!(world.run_as(bearer(3, "ann"), revoke(1)), Ok(Reply::Done));
+        denied(replica.run_as(bearer(1, "ci"), revoke(2)), "needs the role admin");
+        assert_eq!(replica.run_as(bearer(3, "ann"), revoke(1)), Ok(Reply::Done));
 
-        denied(open(&mut world, bearer(1, "ci"), 1, "test.ping", &[1]), "was revoked");
-        assert!(matches!(world.run_as(root(), revoke(1)), Err(CommandError::NotFound(_))));
+        denied(open(&mut replica, bearer(1, "ci"), 1, "test.ping", &[1]), "was revoked");
+        assert!(matches!(replica.run_as(root(), revoke(1)), Err(CommandError::NotFound(_))));
 
-        // Its end counts before a tick has forgotten it.
-        world.pass(3_601);
-        assert!(world.state.token(token(3).id).is_some());
+        // An expired token is denied even before a tick has deleted it.
+        replica.pass(3_601);
+        assert!(replica.state.token(token(3).id).is_some());
 
-        denied(world.run_as(bearer(3, "ann"), submit("web9")), "has ended");
-        world.run(Command::Tick).unwrap();
-        assert_eq!(world.state.tokens(), []);
+        denied(replica.run_as(bearer(3, "ann"), submit("web9")), "has ended");
+        replica.run(Command::Tick).unwrap();
+        assert_eq!(replica.state.tokens(), []);
 
-        let expect = digest(&world.state);
-        world.state.flush().unwrap();
-        drop(world);
-        assert_eq!(digest(&bench.state()), expect, "what is in memory is on the disk");
+        let expected = digest(&replica.state);
+        replica.state.flush().unwrap();
+        drop(replica);
+        assert_eq!(digest(&storage.state()), expected, "what is in memory is on the disk");
     }
 }
 
-/// Whatever it opened for minions that are away would otherwise run when they come back, as root.
+/// Checks that revoking a token kills its pending jobs. Otherwise they would run as root when an
+/// offline minion comes back.
 #[test]
 fn revoking_a_token_ends_its_jobs_for_minions_that_have_not_accepted_them() {
-    for bench in Bench::both() {
-        let mut world = world(&bench);
+    for storage in Bench::both() {
+        let mut replica = world(&storage);
         for slot in 1..=3 {
-            open(&mut world, bearer(1, "ci"), slot, "test.ping", &[1, 2]).unwrap();
+            open(&mut replica, bearer(1, "ci"), slot, "test.ping", &[1, 2]).unwrap();
         }
 
-        let jids = world.state.open_jobs();
-        open(&mut world, root(), 4, "test.ping", &[1]).unwrap();
-        world.run(take(jids[0], 1)).unwrap();
-        world.run_as(root(), Command::Access(AccessCommand::Revoke { id: token(1).id })).unwrap();
-        let owed = |world: &World, ordinal| world.state.open_jobs_for(Ordinal(ordinal)).len();
-        assert_eq!((owed(&world, 1), owed(&world, 2)), (2, 0), "what it runs, and that of root");
-        assert!(
-            jids.iter().all(|jid| world
-                .state
-                .offers_of(jid)
-                .is_some_and(|offers| offers.groups.is_empty()))
+        // Minion 1 accepts the first of the token's three jobs. Root opens a fourth, and revokes
+        // the token.
+        let jids = replica.state.open_jobs();
+        open(&mut replica, root(), 4, "test.ping", &[1]).unwrap();
+        replica.run(take(jids[0], 1)).unwrap();
+        replica.run_as(root(), Command::Access(AccessCommand::Revoke { id: token(1).id })).unwrap();
+        let outstanding =
+            |replica: &World, ordinal| replica.state.open_jobs_for(Ordinal(ordinal)).len();
+        assert_eq!(
+            (outstanding(&replica, 1), outstanding(&replica, 2)),
+            (2, 0),
+            "what it runs, and that of root"
         );
+        assert!(jids.iter().all(|jid| {
+            replica.state.offers_of(jid).is_some_and(|offers| offers.groups.is_empty())
+        }));
 
-        world.run(Command::Tick).unwrap();
-        assert_eq!(world.state.open_jobs().len(), 2, "one runs, one is root's");
-        let stands =
-            |jid| world.state.progress(jid).unwrap().into_iter().map(|(.., progress)| progress);
-        assert_eq!(stands(&jids[1]).collect::<Vec<_>>(), [Progress::Killed; 2]);
+        replica.run(Command::Tick).unwrap();
+        assert_eq!(replica.state.open_jobs().len(), 2, "one runs, one is root's");
+        let progress_of =
+            |jid| replica.state.progress(jid).unwrap().into_iter().map(|(.., progress)| progress);
+        assert_eq!(progress_of(&jids[1]).collect::<Vec<_>>(), [Progress::Killed; 2]);
 
-        let expect = digest(&world.state);
-        world.state.flush().unwrap();
-        drop(world);
-        assert_eq!(digest(&bench.state()), expect, "what is in memory is on the disk");
+        let expected = digest(&replica.state);
+        replica.state.flush().unwrap();
+        drop(replica);
+        assert_eq!(digest(&storage.state()), expected, "what is in memory is on the disk");
     }
 }
 
 #[test]
 fn one_operator_leaves_places_for_the_jobs_of_others() {
-    let mut world = world(&Bench::memory());
-    world.run(set("open_jobs_max", json!(10))).unwrap();
-    let refused =
-        (1..=10).find_map(|slot| open(&mut world, bearer(1, "ci"), slot, "test.ping", &[1]).err());
+    let mut replica = world(&Bench::memory());
+    replica.run(set("open_jobs_max", json!(10))).unwrap();
+    let refused = (1..=10)
+        .find_map(|slot| open(&mut replica, bearer(1, "ci"), slot, "test.ping", &[1]).err());
     let refused = refused.expect("it does not get all").to_string();
     assert!(refused.starts_with("5 jobs of this token are open"), "{refused}");
 
-    open(&mut world, bearer(3, "ann"), 21, "test.ping", &[1]).unwrap();
+    open(&mut replica, bearer(3, "ann"), 21, "test.ping", &[1]).unwrap();
     for slot in 31..=34 {
-        open(&mut world, root(), slot, "test.ping", &[1]).unwrap();
+        open(&mut replica, root(), slot, "test.ping", &[1]).unwrap();
     }
 
-    let refused = open(&mut world, root(), 35, "test.ping", &[1]).unwrap_err().to_string();
+    let refused = open(&mut replica, root(), 35, "test.ping", &[1]).unwrap_err().to_string();
     assert!(refused.starts_with("10 jobs are open"), "{refused}");
 }
 
 #[test]
 fn a_signed_out_session_is_known_until_it_would_have_ended() {
-    let mut world = world(&Bench::memory());
-    let until = |seconds| world_time(&world, seconds);
+    let mut replica = world(&Bench::memory());
+    let until = |seconds| world_time(&replica, seconds);
     let end = until(3600);
     let beyond = until(48 * 3600);
     let sign_out = |session, until| Command::Access(AccessCommand::SignOut { session, until });
-    world.run(sign_out([7; 16], end)).unwrap();
+    replica.run(sign_out([7; 16], end)).unwrap();
     assert!(
-        matches!(world.run(sign_out([8; 16], beyond)), Err(CommandError::Invalid(_))),
+        matches!(replica.run(sign_out([8; 16], beyond)), Err(CommandError::Invalid(_))),
         "nothing is kept for ever"
     );
 
-    let is_out = |world: &World, session| world.state.has_signed_out(&session, end).unwrap();
-    assert_eq!((is_out(&world, [7; 16]), is_out(&world, [8; 16])), (true, false));
-    world.pass(3601);
-    world.run(Command::Tick).unwrap();
-    assert!(!is_out(&world, [7; 16]), "its cookie is too old by itself");
+    let is_out = |replica: &World, session| replica.state.has_signed_out(&session, end).unwrap();
+    assert_eq!((is_out(&replica, [7; 16]), is_out(&replica, [8; 16])), (true, false));
+    replica.pass(3601);
+    replica.run(Command::Tick).unwrap();
+    assert!(!is_out(&replica, [7; 16]), "its cookie is too old by itself");
 }
 
-fn world_time(world: &World, seconds: u64) -> LogicalTime {
-    world.now.plus(Duration::from_secs(seconds))
+fn world_time(replica: &World, seconds: u64) -> LogicalTime {
+    replica.now.plus(Duration::from_secs(seconds))
 }
 
 #[test]
 fn tokens_are_bounded_named_once_and_of_a_life_that_ends() {
-    let mut world = world(&Bench::memory());
+    let mut replica = world(&Bench::memory());
     let many = vec!["*"; 65];
-    for (command, words) in [
+    for (command, message) in [
         (create(9, "ci", Grant::viewer(), 60_000), "\"ci\""),
         (create(1, "other", Grant::viewer(), 60_000), "or this id"),
         (create(9, "a b", Grant::viewer(), 60_000), "\"a b\""),
@@ -264,13 +284,14 @@ fn tokens_are_bounded_named_once_and_of_a_life_that_ends() {
         (create(9, "x", Grant::admin(), 0), "0 ms"),
         (create(9, "x", Grant::admin(), 400 * 24 * 3_600_000), "366 days"),
     ] {
-        let refused = world.run(command).unwrap_err().to_string();
-        assert!(refused.contains(words), "{words}: {refused}");
+        let refused = replica.run(command).unwrap_err().to_string();
+        assert!(refused.contains(message), "{message}: {refused}");
     }
 
-    let mut made = 3;
+    // Three tokens exist already. Create more until the limit is reached.
+    let mut token_count = 3;
     let refused = loop {
-        let number = u64::from(made + 100_u32);
+        let number = u64::from(token_count + 100_u32);
         let id = TokenId(number.to_be_bytes());
         let name = format!("t{number}");
         let create = AccessCommand::Create {
@@ -281,35 +302,35 @@ fn tokens_are_bounded_named_once_and_of_a_life_that_ends() {
             ttl_ms: 60_000,
         };
 
-        match world.run(Command::Access(create)) {
-            Ok(_) => made += 1,
+        match replica.run(Command::Access(create)) {
+            Ok(_) => token_count += 1,
             Err(refused) => break refused,
         }
 
-        assert!(made < 2000, "there is no bound");
+        assert!(token_count < 2000, "there is no bound");
     };
 
     assert!(matches!(refused, CommandError::Limit(_)), "{refused}");
-    assert_eq!(made, 1024);
+    assert_eq!(token_count, 1024);
 }
 
 #[test]
 fn tokens_and_join_tokens_do_not_meet() {
-    for bench in Bench::both() {
-        let mut world = world(&bench);
+    for storage in Bench::both() {
+        let mut replica = world(&storage);
         let join = MasterCommand::Token { secret_hash: [b'a'; 32], ttl_ms: 3_600_000, uses: 1 };
-        world.run(Command::Master(join)).unwrap();
-        assert_eq!(world.state.tokens().len(), 3);
-        assert!(world.state.token_ends(&[b'a'; 32]).unwrap().is_some());
+        replica.run(Command::Master(join)).unwrap();
+        assert_eq!(replica.state.tokens().len(), 3);
+        assert!(replica.state.token_ends(&[b'a'; 32]).unwrap().is_some());
 
-        let names: Vec<_> = world
+        let names: Vec<_> = replica
             .state
             .tokens()
             .into_iter()
             .map(|record| (record.name, record.created_by))
             .collect();
         assert_eq!(names, ["ann", "ci", "eve"].map(|name| (name.to_owned(), "root".to_owned())));
-        assert_eq!(world.state.ordinal_of(&id("web1")).map(|ordinal| ordinal.0), Some(1));
+        assert_eq!(replica.state.ordinal_of(&id("web1")).map(|ordinal| ordinal.0), Some(1));
     }
 }
 
@@ -318,80 +339,85 @@ mod audit {
     use saltern_store::command::AuditCommand;
     use saltern_wire::audit::{AuditEntry, Chain};
 
-    fn all(world: &World) -> Vec<AuditEntry> {
-        world.state.audit(Some(0), None, usize::MAX, &|_| true).unwrap().entries
+    fn all(replica: &World) -> Vec<AuditEntry> {
+        replica.state.audit(Some(0), None, usize::MAX, &|_| true).unwrap().entries
     }
 
-    fn verify(world: &World) {
-        let piece = world.state.audit(Some(0), None, usize::MAX, &|_| true).unwrap();
+    /// Asserts that the hash chain of the audit log is intact from its first entry to its last.
+    fn verify(replica: &World) {
+        let page = replica.state.audit(Some(0), None, usize::MAX, &|_| true).unwrap();
         let mut chain = Chain::default();
-        piece.entries.iter().try_for_each(|entry| chain.push(entry)).unwrap();
-        chain.finish(&piece.head).unwrap();
+        page.entries.iter().try_for_each(|entry| chain.push(entry)).unwrap();
+        chain.finish(&page.head).unwrap();
         assert_eq!(
-            piece.entries.first().map_or(piece.head.first, |entry| entry.number),
-            piece.head.first
+            page.entries.first().map_or(page.head.first, |entry| entry.number),
+            page.head.first
         );
     }
 
     #[test]
     fn who_did_what_is_noted_once_with_what_became_of_it() {
-        for bench in Bench::both() {
-            let mut world = world(&bench);
-            open(&mut world, bearer(1, "ci"), 1, "test.ping", &[1, 2]).unwrap();
-            let _ = open(&mut world, bearer(1, "ci"), 2, "cmd.run", &[1]);
-            world.run_as(bearer(3, "ann"), accept("web1")).unwrap();
+        for storage in Bench::both() {
+            let mut replica = world(&storage);
+            open(&mut replica, bearer(1, "ci"), 1, "test.ping", &[1, 2]).unwrap();
+            let _ = open(&mut replica, bearer(1, "ci"), 2, "cmd.run", &[1]);
+            replica.run_as(bearer(3, "ann"), accept("web1")).unwrap();
             let note = AuditCommand::Note {
                 action: "snapshot.save".into(),
                 target: "all".into(),
                 outcome: None,
             };
-            world.run_as(bearer(2, "eve"), Command::Audit(note)).unwrap();
-            world.run(Command::Tick).unwrap();
-            let told: Vec<_> = all(&world)
+            replica.run_as(bearer(2, "eve"), Command::Audit(note)).unwrap();
+            replica.run(Command::Tick).unwrap();
+
+            // Skip the set-up's key acceptances. Its three token creations and the four actions
+            // above remain.
+            let audited: Vec<_> = all(&replica)
                 .into_iter()
                 .skip_while(|entry| entry.action == "key.accept")
                 .map(|entry| (entry.actor, entry.role, entry.action, entry.target, entry.outcome))
                 .collect();
-            assert_eq!(told.len(), 7, "a tick is not noted: {told:?}");
+            assert_eq!(audited.len(), 7, "a tick is not noted: {audited:?}");
 
-            let (actor, role, action, target, outcome) = &told[3];
+            let (actor, role, action, target, outcome) = &audited[3];
             assert_eq!(
                 (actor.as_str(), *role, action.as_str(), outcome.as_str()),
                 ("ci", Role::Operator, "job.start", "done")
             );
             assert!(target.contains("test.ping on glob \"*\" (2 minions)"), "{target}");
-            assert!(told[4].4.contains("may not run cmd.run"), "{:?}", told[4]);
+            assert!(audited[4].4.contains("may not run cmd.run"), "{:?}", audited[4]);
             assert_eq!(
-                (told[5].2.as_str(), told[5].3.as_str()),
+                (audited[5].2.as_str(), audited[5].3.as_str()),
                 ("key.accept", "web1 (0e5c530194924b8a)")
             );
-            assert_eq!((told[6].0.as_str(), told[6].2.as_str()), ("eve", "snapshot.save"));
+            assert_eq!((audited[6].0.as_str(), audited[6].2.as_str()), ("eve", "snapshot.save"));
 
-            verify(&world);
-            let expect = (digest(&world.state), all(&world));
-            world.state.flush().unwrap();
-            drop(world);
-            let again = bench.state();
+            // The audit log is the same after the tables are reopened.
+            verify(&replica);
+            let expected = (digest(&replica.state), all(&replica));
+            replica.state.flush().unwrap();
+            drop(replica);
+            let reopened = storage.state();
             assert_eq!(
-                (digest(&again), again.audit(Some(0), None, 99, &|_| true).unwrap().entries),
-                expect
+                (digest(&reopened), reopened.audit(Some(0), None, 99, &|_| true).unwrap().entries),
+                expected
             );
         }
     }
 
     #[test]
     fn a_master_that_names_no_actor_is_noted_under_its_own_number() {
-        let mut world = world(&Bench::memory());
-        let before = all(&world).len();
-        world.run(create(9, "hidden", Grant::admin(), 60_000)).unwrap();
-        world.enrol(&["web9"]);
-        world.run(set("job_ttl_ms", json!(7))).unwrap();
-        world.run(set("drill_canary", json!(7))).unwrap();
-        world
+        let mut replica = world(&Bench::memory());
+        let before = all(&replica).len();
+        replica.run(create(9, "hidden", Grant::admin(), 60_000)).unwrap();
+        replica.enrol(&["web9"]);
+        replica.run(set("job_ttl_ms", json!(7))).unwrap();
+        replica.run(set("drill_canary", json!(7))).unwrap();
+        replica
             .run(Command::Master(MasterCommand::Token { secret_hash: [1; 32], ttl_ms: 1, uses: 1 }))
             .unwrap();
-        world.open(1, &[1]);
-        let noted = all(&world).split_off(before);
+        replica.open(1, &[1]);
+        let noted = all(&replica).split_off(before);
         assert!(noted.iter().all(|entry| entry.actor == "master 1"), "{noted:?}");
 
         let actions: Vec<_> = noted.iter().map(|entry| entry.action.as_str()).collect();
@@ -401,56 +427,63 @@ mod audit {
         );
     }
 
-    /// An actor cannot push an entry out of the audit log by writing others.
+    /// Checks that an actor cannot push an entry out of the audit log by causing many others.
     #[test]
     fn entries_end_by_time_alone_and_the_chain_holds() {
-        let mut world = world(&Bench::memory());
+        let mut replica = world(&Bench::memory());
         for slot in 0..2_000 {
-            let _ = open(&mut world, bearer(1, "ci"), slot, "cmd.run", &[1]);
+            let _ = open(&mut replica, bearer(1, "ci"), slot, "cmd.run", &[1]);
         }
 
-        assert_eq!((all(&world).len(), all(&world)[0].action.as_str()), (2_006, "key.accept"));
-        verify(&world);
-        world.run(set("audit_keep_seconds", json!(60))).unwrap();
-        world.pass(50);
-        world.run_as(root(), set("job_ttl_ms", json!(1))).unwrap();
-        world.pass(20);
+        assert_eq!((all(&replica).len(), all(&replica)[0].action.as_str()), (2_006, "key.accept"));
+        verify(&replica);
 
-        // Each tick forgets a bounded piece.
-        (0..4).for_each(|_| drop(world.run(Command::Tick).unwrap()));
-        assert_eq!(all(&world).len(), 1);
+        // Let all entries but the last one grow older than the retention time.
+        replica.run(set("audit_keep_seconds", json!(60))).unwrap();
+        replica.pass(50);
+        replica.run_as(root(), set("job_ttl_ms", json!(1))).unwrap();
+        replica.pass(20);
 
-        verify(&world);
-        world.pass(100);
-        world.run(Command::Tick).unwrap();
-        assert_eq!(all(&world), []);
+        // Each tick deletes only a bounded number of entries.
+        for _ in 0..4 {
+            replica.run(Command::Tick).unwrap();
+        }
+        assert_eq!(all(&replica).len(), 1);
 
-        verify(&world);
-        world.run_as(root(), set("job_ttl_ms", json!(2))).unwrap();
-        assert_eq!(all(&world)[0].number, 2_009, "numbers go on");
-        verify(&world);
+        verify(&replica);
+        replica.pass(100);
+        replica.run(Command::Tick).unwrap();
+        assert_eq!(all(&replica), []);
+
+        verify(&replica);
+        replica.run_as(root(), set("job_ttl_ms", json!(2))).unwrap();
+        assert_eq!(all(&replica)[0].number, 2_009, "numbers go on");
+        verify(&replica);
     }
 
     #[test]
     fn a_repeated_request_is_noted_once_and_pages_meet() {
-        let mut world = world(&Bench::memory());
-        let name = Some(saltern_wire::RequestId::from_bytes([4; 16]));
+        let mut replica = world(&Bench::memory());
+        let request_id = Some(saltern_wire::RequestId::from_bytes([4; 16]));
         for _ in 0..3 {
             let proposal = saltern_store::command::Proposal {
-                request: name,
+                request: request_id,
                 by: saltern_wire::MasterId(1),
-                stamp: world.now,
+                stamp: replica.now,
                 command: set("job_ttl_ms", json!(7)),
                 actor: Some(root()),
             };
 
-            let item = world.entry(saltern_store::Payload::Proposal(std::sync::Arc::new(proposal)));
-            world.state.apply(&[item]).unwrap();
+            let item =
+                replica.entry(saltern_store::Payload::Proposal(std::sync::Arc::new(proposal)));
+            replica.state.apply(&[item]).unwrap();
         }
 
-        assert_eq!(all(&world).len(), 7);
+        assert_eq!(all(&replica).len(), 7);
+
+        // Page backwards from the newest entry, and then forwards from the oldest.
         let page =
-            |after, before, limit| world.state.audit(after, before, limit, &|_| true).unwrap();
+            |after, before, limit| replica.state.audit(after, before, limit, &|_| true).unwrap();
         let numbers = |piece: &saltern_store::view::AuditPiece| {
             piece.entries.iter().map(|entry| entry.number).collect::<Vec<_>>()
         };
@@ -462,7 +495,7 @@ mod audit {
         let oldest = page(Some(0), None, 7);
         assert_eq!((numbers(&oldest), oldest.upto), (vec![1, 2, 3, 4, 5, 6, 7], None));
 
-        let none = world.state.audit(None, None, 2, &|entry| entry.actor == "absent").unwrap();
+        let none = replica.state.audit(None, None, 2, &|entry| entry.actor == "absent").unwrap();
         assert_eq!((numbers(&none), none.upto), (vec![], None));
     }
 }

@@ -1,5 +1,5 @@
-//! A state goes out as rows and comes back as the same state; a master that carries it on alone
-//! changes what it must and nothing else.
+//! Tests of exporting the tables as rows and importing them again, and of forcing a new cluster
+//! from one master's tables.
 
 use crate::world::{
     Bench, World, bootstrap, ca, cluster, digest, facts, master_list, mine, outcome, parts,
@@ -14,36 +14,40 @@ use saltern_wire::{ClusterId, JobId, Ordinal, RequestId};
 use serde_json::json;
 use std::ops::ControlFlow;
 
-/// Keys, facts, mine, a job that is done, one that two minions owe, a token.
-fn lived_in(bench: &Bench) -> (World, JobId, JobId) {
-    let mut world = World::new(bench);
-    world.run(bootstrap()).unwrap();
-    world.enrol(&["web1", "web2", "web3"]);
-    world.run(submit("web4")).unwrap();
-    world.run(facts("web1", 7, "debian")).unwrap();
-    world.run(mine(1, "network.ip_addrs", Some(json!(["10.0.0.2"])), (7, 3))).unwrap();
-    let done = world.open(1, &[1]);
-    world.run(record(1, parts(done, &outcome("one", true)))).unwrap();
-    world.pass(1);
-    let open = world.open(2, &[1, 2, 3]);
-    world.run(take(open, 1)).unwrap();
-    world.run(record(3, parts(open, &outcome("three", true)))).unwrap();
+/// Creates a replica with keys, grains, a mine value, a join token and two jobs. Returns it with
+/// the jid of the finished job and the jid of the open one, for which two minions have not
+/// returned.
+fn lived_in(storage: &Bench) -> (World, JobId, JobId) {
+    let mut replica = World::new(storage);
+    replica.run(bootstrap()).unwrap();
+    replica.enrol(&["web1", "web2", "web3"]);
+    replica.run(submit("web4")).unwrap();
+    replica.run(facts("web1", 7, "debian")).unwrap();
+    replica.run(mine(1, "network.ip_addrs", Some(json!(["10.0.0.2"])), (7, 3))).unwrap();
+    let done = replica.open(1, &[1]);
+    replica.run(record(1, parts(done, &outcome("one", true)))).unwrap();
+    replica.pass(1);
+    let open = replica.open(2, &[1, 2, 3]);
+    replica.run(take(open, 1)).unwrap();
+    replica.run(record(3, parts(open, &outcome("three", true)))).unwrap();
     let secret_hash = [5; 32];
-    world
+    replica
         .run(Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 3_600_000, uses: 2 }))
         .unwrap();
-    (world, done, open)
+    (replica, done, open)
 }
 
-fn copy(export: &Export, bench: &Bench, name: &str) -> std::sync::Arc<saltern_store::Tables> {
-    let mut import = Import::begin(bench.engine.clone(), &bench.dir(name)).unwrap();
+/// Imports the rows of `export` into the new directory `name`, checks the export's row counts, and
+/// returns the imported tables.
+fn copy(export: &Export, storage: &Bench, name: &str) -> std::sync::Arc<saltern_store::Tables> {
+    let mut import = Import::begin(storage.engine.clone(), &storage.dir(name)).unwrap();
     let counts = export.rows(&mut |table, key, value| {
         import.row(table, key, value).unwrap();
         ControlFlow::Continue(())
     });
     let counts = counts.unwrap().expect("to the end");
 
-    let expect = [
+    let expected = [
         ("keys_accepted", 3),
         ("keys_pending", 1),
         ("jobs", 2),
@@ -52,7 +56,7 @@ fn copy(export: &Export, bench: &Bench, name: &str) -> std::sync::Arc<saltern_st
         ("mine_values", 1),
     ];
 
-    for (name, count) in expect {
+    for (name, count) in expected {
         assert_eq!(counts.get(name), Some(&count), "{name}");
     }
 
@@ -61,23 +65,23 @@ fn copy(export: &Export, bench: &Bench, name: &str) -> std::sync::Arc<saltern_st
 
 #[test]
 fn what_went_out_comes_back_whatever_is_applied_meanwhile() {
-    for bench in Bench::both() {
-        let (mut world, ..) = lived_in(&bench);
-        let then = digest(&world.state);
-        let at = world.state.revision();
+    for storage in Bench::both() {
+        let (mut replica, ..) = lived_in(&storage);
+        let digest_at_export = digest(&replica.state);
+        let export_index = replica.state.revision();
         let export =
-            Export::begin(bench.engine.clone(), &world.state, &bench.dir("export")).unwrap();
-        world.enrol(&["web9"]);
-        assert_ne!(digest(&world.state), then);
-        assert_eq!(export.revision(), at);
+            Export::begin(storage.engine.clone(), &replica.state, &storage.dir("export")).unwrap();
+        replica.enrol(&["web9"]);
+        assert_ne!(digest(&replica.state), digest_at_export);
+        assert_eq!(export.revision(), export_index);
 
-        let restored = copy(&export, &bench, "restored");
-        assert_eq!(digest(&restored), then, "{}", bench.name);
-        assert_eq!(restored.position(), Some(format!("1.{}", at.0).into_bytes()));
+        let restored = copy(&export, &storage, "restored");
+        assert_eq!(digest(&restored), digest_at_export, "{}", storage.name);
+        assert_eq!(restored.position(), Some(format!("1.{}", export_index.0).into_bytes()));
 
         drop(export);
         assert_eq!(
-            bench.engine.list(&bench.dir("export")).unwrap(),
+            storage.engine.list(&storage.dir("export")).unwrap(),
             Vec::<String>::new(),
             "its directory goes with it"
         );
@@ -86,31 +90,34 @@ fn what_went_out_comes_back_whatever_is_applied_meanwhile() {
 
 #[test]
 fn a_row_that_cannot_be_read_does_not_come_in() {
-    let bench = Bench::memory();
-    let mut import = Import::begin(bench.engine.clone(), &bench.dir("restored")).unwrap();
+    let storage = Bench::memory();
+    let mut import = Import::begin(storage.engine.clone(), &storage.dir("restored")).unwrap();
     assert!(import.row("keys", b"x", b"y").is_err());
     assert!(import.row("of the future", b"x", b"y").unwrap_err().to_string().contains("newer"));
 
     import.finish().unwrap();
     assert!(
-        Import::begin(bench.engine.clone(), &bench.dir("restored")).is_err(),
+        Import::begin(storage.engine.clone(), &storage.dir("restored")).is_err(),
         "there is a state already"
     );
 }
 
 #[test]
 fn a_scratch_copy_changes_nothing_of_the_original() {
-    for bench in Bench::both() {
-        let (mut world, ..) = lived_in(&bench);
-        let before = digest(&world.state);
-        let copy = scratch(bench.engine.clone(), &world.state, &bench.dir("scratch")).unwrap();
-        let item = world.item(submit("web7"));
+    for storage in Bench::both() {
+        let (mut replica, ..) = lived_in(&storage);
+        let before = digest(&replica.state);
+        let copy =
+            scratch(storage.engine.clone(), &replica.state, &storage.dir("scratch")).unwrap();
+        let item = replica.item(submit("web7"));
         copy.apply(&[item]).unwrap();
         assert_ne!(digest(&copy), before);
-        assert_eq!(digest(&world.state), before, "{}", bench.name);
+        assert_eq!(digest(&replica.state), before, "{}", storage.name);
     }
 }
 
+/// Builds a `ForceNewCluster` command. `cluster` is the byte that fills the new cluster id, and
+/// `masters` are pairs of id and name.
 fn successor(
     generation: u64,
     cluster: u8,
@@ -134,52 +141,60 @@ fn successor(
 
 #[test]
 fn a_forced_new_cluster_keeps_what_it_knows_and_leaves_nothing_open() {
-    let bench = Bench::memory();
-    let (mut world, done, open) = lived_in(&bench);
-    let fresh = world.state.fresh_master_id();
+    let storage = Bench::memory();
+    let (mut replica, done, open) = lived_in(&storage);
+    let fresh = replica.state.fresh_master_id();
     assert!(fresh.0 > 1000, "{fresh}");
 
+    // The command needs a higher generation, the old cluster as predecessor of a new id, and
+    // exactly one master.
     let masters = [(fresh.0, "gamma")];
-    for (wrong, says) in [
+    for (invalid, expected) in [
         (successor(1, 7, &[], &masters), "above 1"),
         (successor(2, 9, &[], &masters), "succeeds"),
         (successor(2, 7, &[], &[(1, "alpha"), (2, "beta")]), "not one"),
     ] {
-        let refused: CommandError = world.run(wrong).unwrap_err();
-        assert!(refused.to_string().contains(says), "{refused}");
+        let refused: CommandError = replica.run(invalid).unwrap_err();
+        assert!(refused.to_string().contains(expected), "{refused}");
     }
 
-    let applied = world.apply(successor(2, 9, &[cluster()], &masters));
+    // A valid command changes the cluster id and certificate, and keeps the CA key and the minion
+    // keys.
+    let applied = replica.apply(successor(2, 9, &[cluster()], &masters));
     assert_eq!(applied.applied, Ok(Reply::Done));
-    let state = &world.state;
-    assert_eq!(state.cluster(), Some(ClusterId::from_bytes([9; 16])));
+    let tables = &replica.state;
+    assert_eq!(tables.cluster(), Some(ClusterId::from_bytes([9; 16])));
     assert_eq!(
-        (state.ca().unwrap().certificate_pem.as_str(), state.ca().unwrap().secret_check),
+        (tables.ca().unwrap().certificate_pem.as_str(), tables.ca().unwrap().secret_check),
         ("fresh", vec![9])
     );
-    assert_eq!(state.ca().unwrap().public_key, ca().public_key());
+    assert_eq!(tables.ca().unwrap().public_key, ca().public_key());
     assert_eq!(
-        (state.counts().accepted, state.counts().pending, state.counts().open_jobs),
+        (tables.counts().accepted, tables.counts().pending, tables.counts().open_jobs),
         (3, 1, 0)
     );
 
-    let stands = |jid, ordinal| state.progress_of(jid, Ordinal(ordinal)).unwrap().unwrap().0;
-    let all = [1, 2, 3].map(|ordinal| stands(&open, ordinal));
+    // Outstanding returns are cancelled. The join token and the old masters are gone.
+    let progress_of = |jid, ordinal| tables.progress_of(jid, Ordinal(ordinal)).unwrap().unwrap().0;
+    let all = [1, 2, 3].map(|ordinal| progress_of(&open, ordinal));
     assert_eq!(all, [Progress::Cancelled, Progress::Cancelled, Progress::Returned]);
-    assert_eq!(stands(&done, 1), Progress::Returned);
-    assert_eq!(state.token_ends(&[5; 32]).unwrap(), None);
+    assert_eq!(progress_of(&done, 1), Progress::Returned);
+    assert_eq!(tables.token_ends(&[5; 32]).unwrap(), None);
     assert_eq!(
-        state.masters().unwrap().iter().map(|master| master.master).collect::<Vec<_>>(),
+        tables.masters().unwrap().iter().map(|master| master.master).collect::<Vec<_>>(),
         [fresh]
     );
 
-    // An answer that was on its way takes the place of the cancellation.
-    world.run(record(2, parts(open, &outcome("two", true)))).unwrap();
-    assert_eq!(world.state.progress_of(&open, Ordinal(2)).unwrap().unwrap().0, Progress::Returned);
+    // A return that was still in transit replaces the cancellation.
+    replica.run(record(2, parts(open, &outcome("two", true)))).unwrap();
+    assert_eq!(
+        replica.state.progress_of(&open, Ordinal(2)).unwrap().unwrap().0,
+        Progress::Returned
+    );
 
-    // Ids that a lost master may have given out are not given again.
+    // Master ids that a lost master may have assigned are not assigned again.
     let secret_hash = [6; 32];
-    world
+    replica
         .run(Command::Master(MasterCommand::Token { secret_hash, ttl_ms: 60_000, uses: 1 }))
         .unwrap();
     let join = MasterCommand::Join {
@@ -187,15 +202,17 @@ fn a_forced_new_cluster_keeps_what_it_knows_and_leaves_nothing_open() {
         name: "delta".into(),
         public_key: public_key("delta", 0),
     };
-    let Ok(Reply::Joined { master }) = world.run(Command::Master(join)) else { panic!("it joins") };
+    let Ok(Reply::Joined { master }) = replica.run(Command::Master(join)) else {
+        panic!("it joins")
+    };
     assert!(master.0 > fresh.0 + 999, "{master}");
 
     // A second forced new cluster needs a higher generation still.
-    assert!(world.run(successor(2, 9, &[], &[(master.0, "delta")])).is_err());
-    let item = world.item_as(
+    assert!(replica.run(successor(2, 9, &[], &[(master.0, "delta")])).is_err());
+    let item = replica.item_as(
         Some(RequestId::from_bytes([3; 16])),
         successor(3, 9, &[], &[(master.0, "delta")]),
     );
-    assert_eq!(world.state.apply(&[item]).unwrap()[0].applied, Ok(Reply::Done));
-    assert_eq!(world.state.masters().unwrap()[0].master, master);
+    assert_eq!(replica.state.apply(&[item]).unwrap()[0].applied, Ok(Reply::Done));
+    assert_eq!(replica.state.masters().unwrap()[0].master, master);
 }

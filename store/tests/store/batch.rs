@@ -1,5 +1,5 @@
-//! Batch jobs, on both engines: never more than their width, to the end, whatever happens to
-//! minions, and the same after the state was opened anew.
+//! Tests of batched jobs on both engines. A batch never exceeds its size, always finishes whatever
+//! happens to its minions, and behaves the same after the tables are reopened.
 
 use crate::world::{
     Bench, World, accept, bootstrap_at, cluster, delete, digest, facts, job, outcome, parts,
@@ -28,23 +28,25 @@ fn policy(size: &str) -> BatchPolicy {
     }
 }
 
-fn begin(bench: &Bench) -> World {
-    let mut world = World::new(bench);
-    world.run(bootstrap_at(LEVEL)).unwrap();
-    world.enrol(&NAMES);
-    world
+/// Creates a bootstrapped replica with the ten minions `NAMES` accepted, as ordinals 1 to 10.
+fn begin(storage: &Bench) -> World {
+    let mut replica = World::new(storage);
+    replica.run(bootstrap_at(LEVEL)).unwrap();
+    replica.enrol(&NAMES);
+    replica
 }
 
+/// Returns the jid of a batched job for all ten minions, and the command that opens it.
 fn open_batch(now: LogicalTime, slot: u64, policy: BatchPolicy) -> (JobId, Command) {
     let all: Vec<u32> = (1..=NAMES.len() as u32).collect();
-    let intent = Job { batched: true, ..job(now, slot, &all, WHOLE_MS) };
-    assert_eq!(intent.cluster, cluster());
-    (intent.jid, Command::Job(JobCommand::OpenBatch { job: sign(&intent), policy }))
+    let batched_job = Job { batched: true, ..job(now, slot, &all, WHOLE_MS) };
+    assert_eq!(batched_job.cluster, cluster());
+    (batched_job.jid, Command::Job(JobCommand::OpenBatch { job: sign(&batched_job), policy }))
 }
 
-fn open(world: &mut World, policy: BatchPolicy) -> JobId {
-    let (jid, command) = open_batch(world.now, 1, policy);
-    world.run(command).unwrap();
+fn open(replica: &mut World, policy: BatchPolicy) -> JobId {
+    let (jid, command) = open_batch(replica.now, 1, policy);
+    replica.run(command).unwrap();
     jid
 }
 
@@ -56,175 +58,187 @@ fn end(jid: JobId) -> Command {
     Command::Job(JobCommand::End { jid, by: "ops".into() })
 }
 
+/// Builds the command that records the minion's return.
 fn done(jid: JobId, ordinal: u32, success: bool) -> Command {
     record(ordinal, parts(jid, &outcome("x", success)))
 }
 
-fn standing(world: &World, jid: JobId) -> Vec<Progress> {
-    world.state.progress(&jid).unwrap().into_iter().map(|(.., progress)| progress).collect()
+/// Returns the progress of each minion of the job, in the order of their ordinals.
+fn standing(replica: &World, jid: JobId) -> Vec<Progress> {
+    replica.state.progress(&jid).unwrap().into_iter().map(|(.., progress)| progress).collect()
 }
 
-/// Lets time pass as under a leader, with a tick every few seconds. Returns the minions whose turn
-/// came.
-fn idle(world: &mut World, seconds: u64) -> Vec<u32> {
-    let mut turns = Vec::new();
+/// Advances time by `seconds` with a tick every three seconds, as an idle leader does. Returns the
+/// ordinals of the minions that got a batch slot meanwhile.
+fn idle(replica: &mut World, seconds: u64) -> Vec<u32> {
+    let mut ordinals = Vec::new();
     for second in 1..=seconds {
-        world.pass(1);
+        replica.pass(1);
         if second % 3 == 0 || second == seconds {
-            turns.extend(released(&world.apply(Command::Tick)));
+            ordinals.extend(released(&replica.apply(Command::Tick)));
         }
     }
-    turns
+    ordinals
 }
 
-/// Whose turn an entry let come.
+/// Returns the ordinals of the minions that got a batch slot when `entry` was applied.
 fn released(entry: &AppliedEntry) -> Vec<u32> {
-    let turns = entry.effects.iter().filter_map(|effect| match effect {
-        Effect::Released { ordinals, .. } => Some(ordinals.iter()),
-        _ => None,
-    });
-    turns.flatten().collect()
+    let mut granted = Vec::new();
+    for effect in &entry.effects {
+        if let Effect::Released { ordinals, .. } = effect {
+            granted.extend(ordinals.iter());
+        }
+    }
+    granted
 }
 
 #[test]
 fn turns_come_as_places_become_free() {
-    for bench in Bench::both() {
-        let mut world = begin(&bench);
-        let (jid, command) = open_batch(world.now, 1, policy("30%"));
-        assert_eq!(released(&world.apply(command)), [1, 2, 3], "{}", bench.name);
+    for storage in Bench::both() {
+        let mut replica = begin(&storage);
+        let (jid, command) = open_batch(replica.now, 1, policy("30%"));
+        assert_eq!(released(&replica.apply(command)), [1, 2, 3], "{}", storage.name);
 
-        let offers = world.state.offers_of(&jid).unwrap();
+        let offers = replica.state.offers_of(&jid).unwrap();
         assert_eq!(offers.groups.len(), 1);
         assert_eq!(
             offers.groups[0].0,
-            world.state.time().plus(std::time::Duration::from_secs(50)),
+            replica.state.time().plus(std::time::Duration::from_secs(50)),
             "a while before its turn ends"
         );
-        assert_eq!(released(&world.apply(take(jid, 2))), [0; 0], "it has it, and is at work");
-        assert_eq!(released(&world.apply(done(jid, 2, true))), [4]);
+
+        // A minion's first return frees its slot for the next minion.
+        assert_eq!(released(&replica.apply(take(jid, 2))), [0; 0], "it has it, and is at work");
+        assert_eq!(released(&replica.apply(done(jid, 2, true))), [4]);
         assert_eq!(
-            released(&world.apply(done(jid, 2, true))),
+            released(&replica.apply(done(jid, 2, true))),
             [0; 0],
             "the same answer again frees no place"
         );
-        assert_eq!(released(&world.apply(done(jid, 3, false))), [5], "a failure is an answer");
+        assert_eq!(released(&replica.apply(done(jid, 3, false))), [5], "a failure is an answer");
 
-        // 1 and 4 do not take it: their places are free when their own turns have passed.
-        world.run(take(jid, 5)).unwrap();
-        assert_eq!(idle(&mut world, 61), [6, 7]);
+        // Minions 1 and 4 never accept the job, so their slots become free when they time out.
+        replica.run(take(jid, 5)).unwrap();
+        assert_eq!(idle(&mut replica, 61), [6, 7]);
         assert_eq!(
-            standing(&world, jid),
+            standing(&replica, jid),
             [Expired, Returned, Failed, Expired, Accepted, Waiting, Waiting, Held, Held, Held],
             "5 keeps its place for as long as it is at work"
         );
 
-        // A result that comes late counts, and its place is given already.
-        assert_eq!(released(&world.apply(done(jid, 1, true))), [0; 0]);
-        assert_eq!(released(&world.apply(delete("f"))), [8], "a key that is gone needs no place");
-        assert_eq!(standing(&world, jid)[5], Unreachable);
-        assert_eq!(released(&world.apply(facts("g", 1, "debian"))), [0; 0]);
+        // A late return is recorded, but its slot has already gone to another minion.
+        assert_eq!(released(&replica.apply(done(jid, 1, true))), [0; 0]);
+        assert_eq!(released(&replica.apply(delete("f"))), [8], "a key that is gone needs no place");
+        assert_eq!(standing(&replica, jid)[5], Unreachable);
+        assert_eq!(released(&replica.apply(facts("g", 1, "debian"))), [0; 0]);
 
-        let batch = world.state.batch_of(&jid).unwrap();
+        let batch = replica.state.batch_of(&jid).unwrap();
         assert_eq!((batch.slots, batch.running, batch.held), (3, 3, 2));
         for ordinal in [5, 7, 8, 9, 10] {
-            world.run(done(jid, ordinal, true)).unwrap();
+            replica.run(done(jid, ordinal, true)).unwrap();
         }
 
-        let held = world.state.job(&jid).unwrap().unwrap();
-        assert!(held.done.is_some() && held.batch.unwrap().policy == policy("30%"), "{held:?}");
-        assert_eq!(world.state.batch_of(&jid), None, "it is not open any more");
+        let stored = replica.state.job(&jid).unwrap().unwrap();
+        assert!(
+            stored.done.is_some() && stored.batch.unwrap().policy == policy("30%"),
+            "{stored:?}"
+        );
+        assert_eq!(replica.state.batch_of(&jid), None, "it is not open any more");
     }
 }
 
-/// Turns end by the log's time, and minions cannot claim their slots without a leader: without a
-/// break, the first tick after it would expire minions that did nothing wrong.
+/// Checks that slots do not time out while the cluster has no leader. Minions cannot claim their
+/// slots then, so the first tick after an outage would otherwise expire minions that did nothing
+/// wrong.
 #[test]
 fn turns_stand_still_while_the_log_does() {
-    for bench in Bench::both() {
-        let mut world = begin(&bench);
-        let jid = open(&mut world, policy("2"));
-        assert_eq!(idle(&mut world, 30), [0; 0]);
+    for storage in Bench::both() {
+        let mut replica = begin(&storage);
+        let jid = open(&mut replica, policy("2"));
+        assert_eq!(idle(&mut replica, 30), [0; 0]);
 
-        // Both take it, and no master can write that down for ten minutes.
-        world.pass(600);
-        assert_eq!(released(&world.apply(Command::Tick)), [0; 0], "{}", bench.name);
+        // For ten minutes no entry is committed, so neither minion can claim its slot.
+        replica.pass(600);
+        assert_eq!(released(&replica.apply(Command::Tick)), [0; 0], "{}", storage.name);
         assert_eq!(
-            world.state.offers_of(&jid).unwrap().groups[0].0,
-            world.now.plus(std::time::Duration::from_secs(50))
+            replica.state.offers_of(&jid).unwrap().groups[0].0,
+            replica.now.plus(std::time::Duration::from_secs(50))
         );
 
-        world.state.flush().unwrap();
-        world.state = {
-            drop(world.state);
-            bench.state()
+        // The extended deadline survives reopening the tables.
+        replica.state.flush().unwrap();
+        replica.state = {
+            drop(replica.state);
+            storage.state()
         };
-        world.run(take(jid, 2)).unwrap();
-        assert_eq!(idle(&mut world, 59), [0; 0], "a whole turn from now on");
+        replica.run(take(jid, 2)).unwrap();
+        assert_eq!(idle(&mut replica, 59), [0; 0], "a whole turn from now on");
 
-        // 1 did not take it after all.
-        assert_eq!(idle(&mut world, 2), [3]);
-        assert_eq!(standing(&world, jid)[..3], [Expired, Accepted, Waiting]);
+        // Minion 1 never claims its slot, which now goes to minion 3.
+        assert_eq!(idle(&mut replica, 2), [3]);
+        assert_eq!(standing(&replica, jid)[..3], [Expired, Accepted, Waiting]);
     }
 }
 
-/// Commits the minion's acceptance and returns what a master then tells it.
-fn claim(world: &mut World, jid: JobId, ordinal: u32) -> SlotVerdict {
-    world.run(take(jid, ordinal)).unwrap();
-    world.state.slot_verdict(&jid, Ordinal(ordinal)).unwrap()
+/// Commits the minion's acceptance of the job, and returns the verdict that a master then sends to
+/// the minion.
+fn claim(replica: &mut World, jid: JobId, ordinal: u32) -> SlotVerdict {
+    replica.run(take(jid, ordinal)).unwrap();
+    replica.state.slot_verdict(&jid, Ordinal(ordinal)).unwrap()
 }
 
 #[test]
 fn only_a_minion_that_still_has_its_slot_may_start() {
-    let mut world = begin(&Bench::memory());
-    let jid = open(&mut world, policy("2"));
-    let confirmed = SlotVerdict::Confirmed(world.state.signed_job(&jid).unwrap().unwrap());
+    let mut replica = begin(&Bench::memory());
+    let jid = open(&mut replica, policy("2"));
+    let confirmed = SlotVerdict::Confirmed(replica.state.signed_job(&jid).unwrap().unwrap());
 
-    assert_eq!(claim(&mut world, jid, 1), confirmed);
-    assert_eq!(claim(&mut world, jid, 3), SlotVerdict::Denied, "it has no slot yet");
+    assert_eq!(claim(&mut replica, jid, 1), confirmed);
+    assert_eq!(claim(&mut replica, jid, 3), SlotVerdict::Denied, "it has no slot yet");
 
-    assert_eq!(idle(&mut world, 61), [3]);
-    assert_eq!(claim(&mut world, jid, 2), SlotVerdict::Denied, "its slot expired");
-    assert_eq!(claim(&mut world, jid, 1), confirmed, "a confirmed slot does not expire");
+    assert_eq!(idle(&mut replica, 61), [3]);
+    assert_eq!(claim(&mut replica, jid, 2), SlotVerdict::Denied, "its slot expired");
+    assert_eq!(claim(&mut replica, jid, 1), confirmed, "a confirmed slot does not expire");
 
-    world.run(pause(jid, true)).unwrap();
-    assert_eq!(claim(&mut world, jid, 3), confirmed, "it got its slot before the pause");
+    replica.run(pause(jid, true)).unwrap();
+    assert_eq!(claim(&mut replica, jid, 3), confirmed, "it got its slot before the pause");
 
-    world.run(done(jid, 3, true)).unwrap();
-    assert_eq!(claim(&mut world, jid, 3), SlotVerdict::Denied, "its return freed the slot");
+    replica.run(done(jid, 3, true)).unwrap();
+    assert_eq!(claim(&mut replica, jid, 3), SlotVerdict::Denied, "its return freed the slot");
 }
 
 #[test]
 fn no_minion_may_start_after_a_kill() {
-    let mut world = begin(&Bench::memory());
-    let jid = open(&mut world, policy("2"));
-    world.run(take(jid, 1)).unwrap();
+    let mut replica = begin(&Bench::memory());
+    let jid = open(&mut replica, policy("2"));
+    replica.run(take(jid, 1)).unwrap();
 
-    world.run(end(jid)).unwrap();
+    replica.run(end(jid)).unwrap();
 
     assert_eq!(
-        claim(&mut world, jid, 1),
+        claim(&mut replica, jid, 1),
         SlotVerdict::Killed,
         "it missed the first answer and asks again"
     );
-    assert_eq!(claim(&mut world, jid, 2), SlotVerdict::Denied);
+    assert_eq!(claim(&mut replica, jid, 2), SlotVerdict::Denied);
 }
 
-/// An agent with a full disk refuses the job and restarts. The next agent claims the slot while the
-/// refusal is still in transit.
+/// Checks this race: an agent with a full disk refuses the job and restarts, and the new agent
+/// claims the slot while the refusal is still in transit.
 #[test]
 fn a_late_refusal_does_not_free_a_confirmed_slot() {
-    let mut world = begin(&Bench::memory());
-    let jid = open(&mut world, policy("1"));
+    let mut replica = begin(&Bench::memory());
+    let jid = open(&mut replica, policy("1"));
     let refusal =
         parts(jid, &Outcome { kind: OutcomeKind::Refused, ..outcome("disk full", false) });
-    world.run(take(jid, 1)).unwrap();
+    replica.run(take(jid, 1)).unwrap();
 
-    assert_eq!(released(&world.apply(record(1, refusal.clone()))), [0; 0]);
-    assert_eq!(standing(&world, jid)[0], Accepted);
+    assert_eq!(released(&replica.apply(record(1, refusal.clone()))), [0; 0]);
+    assert_eq!(standing(&replica, jid)[0], Accepted);
 
-    assert_eq!(released(&world.apply(done(jid, 1, true))), [2]);
+    assert_eq!(released(&replica.apply(done(jid, 1, true))), [2]);
     assert_eq!(
-        released(&world.apply(record(2, refusal))),
+        released(&replica.apply(record(2, refusal))),
         [3],
         "a refusal frees a slot that was never claimed"
     );
@@ -233,18 +247,18 @@ fn a_late_refusal_does_not_free_a_confirmed_slot() {
 #[test]
 fn losing_a_minion_that_may_be_running_pauses_the_batch() {
     for loss in [delete("a"), facts("a", 2, "debian")] {
-        let mut world = begin(&Bench::memory());
-        world.run(facts("a", 1, "debian")).unwrap();
-        let jid = open(&mut world, policy("1"));
-        world.run(take(jid, 1)).unwrap();
+        let mut replica = begin(&Bench::memory());
+        replica.run(facts("a", 1, "debian")).unwrap();
+        let jid = open(&mut replica, policy("1"));
+        replica.run(take(jid, 1)).unwrap();
 
-        assert_eq!(released(&world.apply(loss)), [0; 0]);
-        assert_eq!(idle(&mut world, 120), [0; 0]);
-        assert_eq!(standing(&world, jid)[..2], [Unreachable, Held]);
-        assert!(world.state.batch_of(&jid).unwrap().status.paused);
+        assert_eq!(released(&replica.apply(loss)), [0; 0]);
+        assert_eq!(idle(&mut replica, 120), [0; 0]);
+        assert_eq!(standing(&replica, jid)[..2], [Unreachable, Held]);
+        assert!(replica.state.batch_of(&jid).unwrap().status.paused);
 
         assert_eq!(
-            released(&world.apply(pause(jid, false))),
+            released(&replica.apply(pause(jid, false))),
             [2],
             "the operator has checked the host"
         );
@@ -253,8 +267,8 @@ fn losing_a_minion_that_may_be_running_pauses_the_batch() {
 
 #[test]
 fn a_batch_must_be_signed_as_one() {
-    let mut world = begin(&Bench::memory());
-    let plain = job(world.now, 1, &[1, 2], WHOLE_MS);
+    let mut replica = begin(&Bench::memory());
+    let plain = job(replica.now, 1, &[1, 2], WHOLE_MS);
     let batched = Job { batched: true, ..plain.clone() };
 
     let commands = [
@@ -262,56 +276,59 @@ fn a_batch_must_be_signed_as_one() {
         JobCommand::Open { job: sign(&batched) },
     ];
     for command in commands {
-        assert!(matches!(world.run(Command::Job(command)), Err(CommandError::Invalid(_))));
+        assert!(matches!(replica.run(Command::Job(command)), Err(CommandError::Invalid(_))));
     }
 }
 
 #[test]
 fn a_place_rests_for_as_long_as_was_asked() {
-    for bench in Bench::both() {
-        let mut world = begin(&bench);
-        let jid = open(&mut world, BatchPolicy { wait_ms: 10_000, ..policy("2") });
-        assert_eq!(released(&world.apply(done(jid, 1, true))), [0; 0]);
+    for storage in Bench::both() {
+        let mut replica = begin(&storage);
+        let jid = open(&mut replica, BatchPolicy { wait_ms: 10_000, ..policy("2") });
+        assert_eq!(released(&replica.apply(done(jid, 1, true))), [0; 0]);
 
-        world.pass(9);
-        world.state.flush().unwrap();
-        world.state = {
-            drop(world.state);
-            bench.state()
+        replica.pass(9);
+        replica.state.flush().unwrap();
+        replica.state = {
+            drop(replica.state);
+            storage.state()
         };
         assert_eq!(
-            world.state.batch_of(&jid).unwrap().cooling_down,
+            replica.state.batch_of(&jid).unwrap().cooling_down,
             1,
             "{}: it is on the disk",
-            bench.name
+            storage.name
         );
 
-        assert_eq!(released(&world.apply(Command::Tick)), [0; 0]);
-        world.pass(2);
-        assert_eq!(released(&world.apply(Command::Tick)), [3]);
+        assert_eq!(released(&replica.apply(Command::Tick)), [0; 0]);
+        replica.pass(2);
+        assert_eq!(released(&replica.apply(Command::Tick)), [3]);
     }
 }
 
 #[test]
 fn failhard_ends_it_at_the_first_failure_and_says_so_of_every_minion() {
-    for bench in Bench::both() {
-        let mut world = begin(&bench);
-        let jid = open(&mut world, BatchPolicy { failhard: true, ..policy("2") });
-        world.run(take(jid, 1)).unwrap();
-        let entry = world.apply(done(jid, 2, false));
+    for storage in Bench::both() {
+        let mut replica = begin(&storage);
+        let jid = open(&mut replica, BatchPolicy { failhard: true, ..policy("2") });
+        replica.run(take(jid, 1)).unwrap();
+        let entry = replica.apply(done(jid, 2, false));
         assert_eq!(released(&entry), [0; 0]);
 
-        let stands = |effect: &Effect| matches!(effect, Effect::JobStands { stand, by: None, .. } if stand.end_reason == Some(EndReason::Failhard));
-        assert!(entry.effects.iter().any(stands), "{entry:?}");
-        let mut expect = vec![Accepted, Failed];
-        expect.extend([Skipped; 8]);
-        assert_eq!(standing(&world, jid), expect, "{}: who has it goes on", bench.name);
+        let reports_failhard = |effect: &Effect| {
+            let Effect::JobStands { stand, by: None, .. } = effect else { return false };
+            stand.end_reason == Some(EndReason::Failhard)
+        };
+        assert!(entry.effects.iter().any(reports_failhard), "{entry:?}");
+        let mut expected = vec![Accepted, Failed];
+        expected.extend([Skipped; 8]);
+        assert_eq!(standing(&replica, jid), expected, "{}: who has it goes on", storage.name);
 
-        world.run(done(jid, 1, true)).unwrap();
-        let held = world.state.job(&jid).unwrap().unwrap();
-        assert!(held.done.is_some());
+        replica.run(done(jid, 1, true)).unwrap();
+        let stored = replica.state.job(&jid).unwrap().unwrap();
+        assert!(stored.done.is_some());
         assert_eq!(
-            held.batch.unwrap().status.end_reason,
+            stored.batch.unwrap().status.end_reason,
             Some(EndReason::Failhard),
             "what ended it is not forgotten"
         );
@@ -320,71 +337,83 @@ fn failhard_ends_it_at_the_first_failure_and_says_so_of_every_minion() {
 
 #[test]
 fn a_job_is_paused_resumed_and_ended() {
-    for bench in Bench::both() {
-        let mut world = begin(&bench);
-        let jid = open(&mut world, policy("2"));
-        world.run(pause(jid, true)).unwrap();
-        assert!(world.apply(pause(jid, true)).effects.is_empty(), "it rests already");
-        assert_eq!(released(&world.apply(done(jid, 1, true))), [0; 0]);
+    for storage in Bench::both() {
+        let mut replica = begin(&storage);
+        let jid = open(&mut replica, policy("2"));
 
-        world.state.flush().unwrap();
-        world.state = {
-            drop(world.state);
-            bench.state()
+        // While the job is paused, a return gives no slot to the next minion, even after the tables
+        // are reopened.
+        replica.run(pause(jid, true)).unwrap();
+        assert!(replica.apply(pause(jid, true)).effects.is_empty(), "it rests already");
+        assert_eq!(released(&replica.apply(done(jid, 1, true))), [0; 0]);
+
+        replica.state.flush().unwrap();
+        replica.state = {
+            drop(replica.state);
+            storage.state()
         };
         assert_eq!(
-            released(&world.apply(done(jid, 2, true))),
+            released(&replica.apply(done(jid, 2, true))),
             [0; 0],
             "{}: it is on the disk",
-            bench.name
+            storage.name
         );
 
-        assert_eq!(released(&world.apply(pause(jid, false))), [3, 4]);
-        world.run(take(jid, 3)).unwrap();
-        world.run(end(jid)).unwrap();
-        let mut expect = vec![Returned, Returned, Accepted];
-        expect.extend([Killed; 7]);
-        assert_eq!(standing(&world, jid), expect, "who has it goes on, who was offered it may not");
-        assert!(world.apply(end(jid)).effects.is_empty(), "it was ended already");
-        let Err(CommandError::Conflict(_)) = world.run(pause(jid, true)) else {
+        // Resuming fills both slots. Killing the job then spares only minion 3, which has accepted
+        // it.
+        assert_eq!(released(&replica.apply(pause(jid, false))), [3, 4]);
+        replica.run(take(jid, 3)).unwrap();
+        replica.run(end(jid)).unwrap();
+        let mut expected = vec![Returned, Returned, Accepted];
+        expected.extend([Killed; 7]);
+        assert_eq!(
+            standing(&replica, jid),
+            expected,
+            "who has it goes on, who was offered it may not"
+        );
+        assert!(replica.apply(end(jid)).effects.is_empty(), "it was ended already");
+        let Err(CommandError::Conflict(_)) = replica.run(pause(jid, true)) else {
             panic!("there is nothing to pause")
         };
 
-        // It was on its way to 4, which ran it: what it says is what counts.
-        world.run(done(jid, 4, true)).unwrap();
-        world.run(done(jid, 3, true)).unwrap();
-        assert!(world.state.job(&jid).unwrap().unwrap().done.is_some());
+        // The job had already reached minion 4, which ran it. Its return replaces the status
+        // `Killed`.
+        replica.run(done(jid, 4, true)).unwrap();
+        replica.run(done(jid, 3, true)).unwrap();
+        assert!(replica.state.job(&jid).unwrap().unwrap().done.is_some());
 
-        let Err(CommandError::Conflict(cause)) = world.run(end(jid)) else { panic!("it is done") };
-        assert!(cause.contains("has ended"), "{cause}");
+        let Err(CommandError::Conflict(reason)) = replica.run(end(jid)) else {
+            panic!("it is done")
+        };
+        assert!(reason.contains("has ended"), "{reason}");
     }
 }
 
 #[test]
 fn a_job_for_all_at_once_is_ended_but_not_paused() {
-    let mut world = begin(&Bench::memory());
-    let jid = world.open(5, &[1, 2, 3]);
-    world.run(take(jid, 1)).unwrap();
-    let Err(CommandError::Conflict(cause)) = world.run(pause(jid, true)) else {
+    let mut replica = begin(&Bench::memory());
+    let jid = replica.open(5, &[1, 2, 3]);
+    replica.run(take(jid, 1)).unwrap();
+    let Err(CommandError::Conflict(reason)) = replica.run(pause(jid, true)) else {
         panic!("it is paused")
     };
 
-    assert!(cause.contains("job kill"), "{cause}");
-    world.run(end(jid)).unwrap();
-    assert_eq!(standing(&world, jid), [Accepted, Killed, Killed]);
+    assert!(reason.contains("job kill"), "{reason}");
+    replica.run(end(jid)).unwrap();
+    assert_eq!(standing(&replica, jid), [Accepted, Killed, Killed]);
 
     let unknown = JobId::mint(LogicalTime::from_unix_micros(1), 1);
-    assert!(matches!(world.run(end(unknown)), Err(CommandError::NotFound(_))));
+    assert!(matches!(replica.run(end(unknown)), Err(CommandError::NotFound(_))));
 }
 
 #[test]
 fn a_batch_without_size_or_time_is_refused() {
-    let mut world = World::new(&Bench::memory());
-    world.run(bootstrap_at(LEVEL)).unwrap();
-    world.enrol(&NAMES);
-    let (jid, command) = open_batch(world.now, 1, policy("2"));
-    world.run(command).unwrap();
-    assert!(world.state.batch_of(&jid).is_some());
+    let mut replica = World::new(&Bench::memory());
+    replica.run(bootstrap_at(LEVEL)).unwrap();
+    replica.enrol(&NAMES);
+    let (jid, command) = open_batch(replica.now, 1, policy("2"));
+    replica.run(command).unwrap();
+    assert!(replica.state.batch_of(&jid).is_some());
 
     for wrong in [
         BatchPolicy { size: BatchSize::Minions(0), ..policy("1") },
@@ -392,49 +421,52 @@ fn a_batch_without_size_or_time_is_refused() {
         BatchPolicy { slot_timeout_ms: 0, ..policy("1") },
         BatchPolicy { wait_ms: u64::MAX, ..policy("1") },
     ] {
-        let (_, command) = open_batch(world.now, 2, wrong);
-        assert!(matches!(world.run(command), Err(CommandError::Invalid(_))), "{wrong:?}");
+        let (_, command) = open_batch(replica.now, 2, wrong);
+        assert!(matches!(replica.run(command), Err(CommandError::Invalid(_))), "{wrong:?}");
     }
 }
 
 #[test]
 fn what_was_not_over_within_a_week_expires() {
-    let mut world = begin(&Bench::memory());
-    let jid = open(&mut world, policy("2"));
-    world.run(pause(jid, true)).unwrap();
-    world.pass(7 * 24 * 3600 + 1);
-    world.run(Command::Tick).unwrap();
-    world.run(Command::Tick).unwrap();
-    assert_eq!(standing(&world, jid), [Expired; 10]);
-    assert!(world.state.job(&jid).unwrap().unwrap().done.is_some());
+    let mut replica = begin(&Bench::memory());
+    let jid = open(&mut replica, policy("2"));
+    replica.run(pause(jid, true)).unwrap();
+    replica.pass(7 * 24 * 3600 + 1);
+    replica.run(Command::Tick).unwrap();
+    replica.run(Command::Tick).unwrap();
+    assert_eq!(standing(&replica, jid), [Expired; 10]);
+    assert!(replica.state.job(&jid).unwrap().unwrap().done.is_some());
 }
 
 #[test]
 fn many_turns_are_let_come_and_ended_in_bounded_steps() {
     const ALL: u32 = 9000;
-    let mut world = World::new(&Bench::memory());
-    world.run(bootstrap_at(LEVEL)).unwrap();
+    let mut replica = World::new(&Bench::memory());
+    replica.run(bootstrap_at(LEVEL)).unwrap();
     let names: Vec<String> = (0..ALL).map(|number| format!("m{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    world.run(crate::world::set("pending_keys_max", serde_json::json!(ALL))).unwrap();
-    world.enrol(&names);
+    replica.run(crate::world::set("pending_keys_max", serde_json::json!(ALL))).unwrap();
+    replica.enrol(&names);
     let all: Vec<u32> = (1..=ALL).collect();
-    let intent = Job { batched: true, ..job(world.now, 1, &all, WHOLE_MS) };
-    let jid = intent.jid;
+    let batched_job = Job { batched: true, ..job(replica.now, 1, &all, WHOLE_MS) };
+    let jid = batched_job.jid;
 
+    // One entry grants at most 4096 slots. The following ticks grant the rest.
     let mut steps = vec![
-        released(&world.apply(Command::Job(JobCommand::OpenBatch {
-            job: sign(&intent),
+        released(&replica.apply(Command::Job(JobCommand::OpenBatch {
+            job: sign(&batched_job),
             policy: policy("100%"),
         })))
         .len(),
     ];
 
     for _ in 0..2 {
-        steps.push(released(&world.apply(Command::Tick)).len());
+        steps.push(released(&replica.apply(Command::Tick)).len());
     }
 
     assert_eq!(steps, [4096, 4096, 808]);
+
+    // Killing the job proceeds in steps of the same size.
     let settled = |entry: AppliedEntry| {
         entry
             .effects
@@ -443,16 +475,17 @@ fn many_turns_are_let_come_and_ended_in_bounded_steps() {
             .count()
     };
 
-    let mut steps = vec![settled(world.apply(end(jid)))];
+    let mut steps = vec![settled(replica.apply(end(jid)))];
     for _ in 0..2 {
-        steps.push(settled(world.apply(Command::Tick)));
+        steps.push(settled(replica.apply(Command::Tick)));
     }
 
     assert_eq!(steps, [4096, 4096, 808]);
-    assert!(world.state.job(&jid).unwrap().unwrap().done.is_some());
+    assert!(replica.state.job(&jid).unwrap().unwrap().done.is_some());
 }
 
-/// What may happen to one batch job.
+/// One random event in the life of a batched job. A `u32` is a minion's ordinal, and a `usize` is
+/// an index into `NAMES`.
 #[derive(Debug, Clone)]
 enum Step {
     Take(u32),
@@ -465,18 +498,20 @@ enum Step {
     Tick,
 }
 
-/// So many seconds without anything …
+/// The delay in seconds that simulates an outage, during which no entry is applied.
 const STANDSTILL: u64 = 61;
 
-/// … and so many with nothing but ticks.
+/// The delay in seconds that simulates an idle leader, which applies only ticks.
 const IDLE: u64 = 62;
 
+/// Generates an event, and the number of seconds that pass before it.
 fn step() -> impl Strategy<Value = (Step, u64)> {
     let ordinal = 1..11u32;
     let name = 0..NAMES.len();
+    let success = prop_oneof![5 => Just(true), 1 => Just(false)];
     let step = prop_oneof![
         8 => ordinal.clone().prop_map(Step::Take),
-        8 => (ordinal, prop_oneof![5 => Just(true), 1 => Just(false)]).prop_map(|(ordinal, good)| Step::Done(ordinal, good)),
+        8 => (ordinal, success).prop_map(|(ordinal, success)| Step::Done(ordinal, success)),
         1 => name.clone().prop_map(Step::Delete),
         1 => name.clone().prop_map(Step::Accept),
         1 => (name, 1..3u64).prop_map(|(name, incarnation)| Step::Reinstall(name, incarnation)),
@@ -524,28 +559,29 @@ fn never_more_than_its_width_and_never_stuck() {
     );
     let mut runner = TestRunner::new_with_rng(config, rng);
 
-    let law = |(policy, steps): (BatchPolicy, Vec<(Step, u64)>)| {
-        let benches = [Bench::memory(), Bench::memory()];
-        let mut world = begin(&benches[0]);
-        let mut other = begin(&benches[1]);
-        let (jid, opening) = open_batch(world.now, 1, policy);
-        assert_eq!(world.apply(opening.clone()).effects, other.apply(opening).effects);
+    let property = |(policy, steps): (BatchPolicy, Vec<(Step, u64)>)| {
+        // Two replicas apply the same events. `other` is reopened after every seventh event.
+        let storages = [Bench::memory(), Bench::memory()];
+        let mut replica = begin(&storages[0]);
+        let mut other = begin(&storages[1]);
+        let (jid, opening) = open_batch(replica.now, 1, policy);
+        assert_eq!(replica.apply(opening.clone()).effects, other.apply(opening).effects);
 
-        let width = policy.size.of(NAMES.len() as u64) as usize;
+        let batch_size = policy.size.of(NAMES.len() as u64) as usize;
         for (number, (step, seconds)) in steps.iter().enumerate() {
-            for world in [&mut world, &mut other] {
+            for replica in [&mut replica, &mut other] {
                 if *seconds == IDLE {
-                    idle(world, *seconds);
+                    idle(replica, *seconds);
                 } else {
-                    world.pass(*seconds);
+                    replica.pass(*seconds);
                 }
             }
 
-            let one = world.apply(command(step, jid));
-            let two = other.apply(command(step, jid));
+            let result = replica.apply(command(step, jid));
+            let other_result = other.apply(command(step, jid));
             assert_eq!(
-                (one.applied, one.effects),
-                (two.applied, two.effects),
+                (result.applied, result.effects),
+                (other_result.applied, other_result.effects),
                 "a replica that was opened anew does the same"
             );
 
@@ -553,33 +589,36 @@ fn never_more_than_its_width_and_never_stuck() {
                 other.state.flush().unwrap();
                 other.state = {
                     drop(other.state);
-                    benches[1].state()
+                    storages[1].state()
                 };
             }
 
-            let all = standing(&world, jid);
+            // No more minions have a slot than the batch size allows.
+            let all = standing(&replica, jid);
             let running =
                 all.iter().filter(|progress| matches!(progress, Waiting | Accepted)).count();
             let held = all.iter().filter(|progress| **progress == Held).count();
-            assert!(running <= width, "{running} of {width}: {all:?}");
-            let Some(batch) = world.state.batch_of(&jid) else {
+            assert!(running <= batch_size, "{running} of {batch_size}: {all:?}");
+            let Some(batch) = replica.state.batch_of(&jid) else {
                 assert_eq!(running + held, 0);
                 continue;
             };
 
             assert_eq!((batch.running as usize, batch.held as usize), (running, held));
             assert!(
-                running + batch.cooling_down as usize <= width,
+                running + batch.cooling_down as usize <= batch_size,
                 "a place that rests is taken: {batch:?}"
             );
 
-            let goes_on = !batch.status.paused && batch.status.end_reason.is_none();
+            // While the batch is active and minions are queued, no slot is unused.
+            let is_active = !batch.status.paused && batch.status.end_reason.is_none();
             assert!(
-                !goes_on || held == 0 || running + batch.cooling_down as usize == width,
+                !is_active || held == 0 || running + batch.cooling_down as usize == batch_size,
                 "a place is idle: {batch:?}"
             );
 
-            let offered = world
+            // Exactly the minions that have an unclaimed slot are offered the job.
+            let offered = replica
                 .state
                 .offers_of(&jid)
                 .unwrap()
@@ -596,33 +635,36 @@ fn never_more_than_its_width_and_never_stuck() {
             for number in
                 (1..).zip(&all).filter(|(_, progress)| **progress == Held).map(|(number, _)| number)
             {
-                assert!(world.state.open_jobs_for(Ordinal(number)).is_empty(), "{number} is held");
+                assert!(
+                    replica.state.open_jobs_for(Ordinal(number)).is_empty(),
+                    "{number} is held"
+                );
             }
         }
 
-        assert_eq!(digest(&world.state), digest(&other.state));
+        assert_eq!(digest(&replica.state), digest(&other.state));
 
-        // The remaining minions take it in turn, and the job ends.
-        let _ = world.run(pause(jid, false));
+        // Resume the job and let every minion return once it has a slot. The job must then finish.
+        let _ = replica.run(pause(jid, false));
         for _ in 0..40 {
-            for (number, progress) in (1..).zip(standing(&world, jid)) {
+            for (number, progress) in (1..).zip(standing(&replica, jid)) {
                 if matches!(progress, Waiting | Accepted) {
-                    world.run(done(jid, number, true)).unwrap();
+                    replica.run(done(jid, number, true)).unwrap();
                 }
             }
-            world.pass(4);
-            world.run(Command::Tick).unwrap();
+            replica.pass(4);
+            replica.run(Command::Tick).unwrap();
         }
 
         assert!(
-            world.state.job(&jid).unwrap().unwrap().done.is_some(),
+            replica.state.job(&jid).unwrap().unwrap().done.is_some(),
             "{:?}",
-            standing(&world, jid)
+            standing(&replica, jid)
         );
     };
 
     let run = |case| {
-        law(case);
+        property(case);
         Ok(())
     };
     runner.run(&case(), run).unwrap();
@@ -630,14 +672,14 @@ fn never_more_than_its_width_and_never_stuck() {
 
 #[test]
 fn a_batch_that_was_ended_is_not_resumed() {
-    let mut world = World::new(&Bench::memory());
-    world.run(bootstrap_at(LEVEL)).unwrap();
-    world.enrol(&NAMES);
-    let (jid, command) = open_batch(world.now, 1, policy("2"));
+    let mut replica = World::new(&Bench::memory());
+    replica.run(bootstrap_at(LEVEL)).unwrap();
+    replica.enrol(&NAMES);
+    let (jid, command) = open_batch(replica.now, 1, policy("2"));
     for command in [command, take(jid, 1), end(jid)] {
-        world.run(command).unwrap();
+        replica.run(command).unwrap();
     }
 
-    let refused = world.run(pause(jid, false)).unwrap_err().to_string();
+    let refused = replica.run(pause(jid, false)).unwrap_err().to_string();
     assert!(refused.contains("goes to no further minion"), "{refused}");
 }

@@ -1,5 +1,6 @@
-//! The power is cut at every single step of receiving, installing and making a snapshot; each time
-//! the machine comes back with the old or the new, whole, and finishes what was begun.
+//! Tests that cut the power at every step of receiving, installing and creating a snapshot. After
+//! each cut the master must have either the old or the new data intact, and must be able to finish
+//! the operation.
 
 use crate::world::{BEGIN, Bench, World, digest, outcome, parts, record};
 use saltern_store::command::Command;
@@ -11,13 +12,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Performs so many changes, then none any more.
+/// An engine that allows a given number of writing operations and fails all later ones, as if the
+/// power were cut.
 struct Failing {
     disk: MemoryEngine,
+    /// The number of operations that still succeed.
     left: AtomicU64,
 }
 
 impl Failing {
+    /// Uses up one of the remaining operations, or fails if none is left.
     fn step(&self, path: &Path) -> Result<(), StoreError> {
         let spend = |left: u64| left.checked_sub(1);
         let spent = self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, spend);
@@ -93,7 +97,7 @@ impl Engine for Failing {
     }
 }
 
-/// A machine of its own: a state with two minions, flushed.
+/// A master's simulated disk, with flushed tables in which two minions are accepted.
 struct Machine {
     disk: MemoryEngine,
 }
@@ -106,9 +110,9 @@ impl Machine {
     fn new() -> Self {
         let machine = Self { disk: MemoryEngine::new() };
         let state = machine.state(&machine.plain());
-        let mut world = World { state, next: 1, now: LogicalTime::from_unix_micros(BEGIN) };
-        world.enrol(&["old1", "old2"]);
-        world.state.flush().unwrap();
+        let mut replica = World { state, next: 1, now: LogicalTime::from_unix_micros(BEGIN) };
+        replica.enrol(&["old1", "old2"]);
+        replica.state.flush().unwrap();
         machine
     }
 
@@ -125,16 +129,17 @@ impl Machine {
     }
 }
 
-/// Receives and installs everything; stops at the first error.
+/// Receives the snapshot `manifest` from `from`, unless it is already complete on disk, and
+/// installs it. Stops at the first error.
 fn take_over(
     engine: &Arc<dyn Engine>,
     from: &Snapshots,
     manifest: &Manifest,
 ) -> Result<(), StoreError> {
-    let state = Tables::open(engine.clone(), &at("state"), StoreHealth::new())?;
+    let tables = Tables::open(engine.clone(), &at("state"), StoreHealth::new())?;
     let snapshots = Snapshots::open(engine.clone(), &at("snapshots"), StoreHealth::new())?;
-    let whole = snapshots.current().filter(|current| current.manifest == *manifest);
-    let snapshot = match whole {
+    let already_received = snapshots.current().filter(|current| current.manifest == *manifest);
+    let snapshot = match already_received {
         Some(snapshot) => snapshot,
         None => {
             let receiving = snapshots.receive(manifest.clone())?;
@@ -145,40 +150,43 @@ fn take_over(
             receiving.finish()?
         }
     };
-    snapshots.install(&state, &snapshot)
+    snapshots.install(&tables, &snapshot)
 }
 
 #[test]
 fn receiving_and_installing_survive_a_power_cut_at_every_step() {
-    let bench = Bench::memory();
-    let mut source = World::new(&bench);
+    let storage = Bench::memory();
+    let mut source = World::new(&storage);
     source.enrol(&["new1"]);
     let jid = source.open(0, &[1]);
     source.run(record(1, parts(jid, &outcome(&"x".repeat(5000), true)))).unwrap();
-    let sending =
-        Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new()).unwrap();
-    let manifest = sending.create(&source.state).unwrap().manifest;
-    let new = digest(&source.state);
-    let old = {
+    let source_snapshots =
+        Snapshots::open(storage.engine.clone(), &storage.dir("snapshots"), StoreHealth::new())
+            .unwrap();
+    let manifest = source_snapshots.create(&source.state).unwrap().manifest;
+    let new_digest = digest(&source.state);
+    let old_digest = {
         let machine = Machine::new();
         digest(&machine.state(&machine.plain()))
     };
 
+    // Cut the power one step later each time, until the whole operation succeeds.
     let mut cuts = 0;
     for steps in 0.. {
         let machine = Machine::new();
-        let outcome = take_over(&machine.failing_after(steps), &sending, &manifest);
+        let outcome = take_over(&machine.failing_after(steps), &source_snapshots, &manifest);
         machine.disk.crash();
         let found = digest(&machine.state(&machine.plain()));
-        assert!(found == old || found == new, "after {steps} steps it is neither");
+        assert!(found == old_digest || found == new_digest, "after {steps} steps it is neither");
         if outcome.is_ok() {
-            assert_eq!(found, new, "what was announced is durable");
+            assert_eq!(found, new_digest, "what was announced is durable");
             break;
         }
 
+        // After a restart the operation can be completed.
         cuts += 1;
-        take_over(&machine.plain(), &sending, &manifest).unwrap();
-        assert_eq!(digest(&machine.state(&machine.plain())), new, "after {steps} steps");
+        take_over(&machine.plain(), &source_snapshots, &manifest).unwrap();
+        assert_eq!(digest(&machine.state(&machine.plain())), new_digest, "after {steps} steps");
     }
 
     assert!(cuts > 10, "only {cuts} steps were cut");
@@ -187,33 +195,39 @@ fn receiving_and_installing_survive_a_power_cut_at_every_step() {
 #[test]
 fn making_a_snapshot_survives_a_power_cut_at_every_step() {
     let mut cuts = 0;
+    // Cut the power one step later each time, until the second snapshot succeeds.
     for steps in 0.. {
         let machine = Machine::new();
         let engine = machine.plain();
         let snapshots =
             Snapshots::open(engine.clone(), &at("snapshots"), StoreHealth::new()).unwrap();
-        let mut world = World {
+        let mut replica = World {
             state: machine.state(&engine),
             next: 5,
             now: LogicalTime::from_unix_micros(BEGIN + 99),
         };
-        let first = snapshots.create(&world.state).unwrap();
-        world.run(Command::Tick).unwrap();
+        let first = snapshots.create(&replica.state).unwrap();
+        replica.run(Command::Tick).unwrap();
+
         let failing = machine.failing_after(steps);
         let second = Snapshots::open(failing, &at("snapshots"), StoreHealth::new())
-            .and_then(|snapshots| snapshots.create(&world.state));
+            .and_then(|snapshots| snapshots.create(&replica.state));
         machine.disk.crash();
-        let held = Snapshots::open(machine.plain(), &at("snapshots"), StoreHealth::new())
+        let recovered = Snapshots::open(machine.plain(), &at("snapshots"), StoreHealth::new())
             .unwrap()
             .current()
             .unwrap();
 
+        // Whatever was interrupted, the current snapshot is the complete first or second one.
         match second {
             Ok(second) => {
-                assert_eq!(held, second);
+                assert_eq!(recovered, second);
                 break;
             }
-            Err(_) => assert!(held == first || held.manifest.applied == 5, "after {steps} steps"),
+            Err(_) => assert!(
+                recovered == first || recovered.manifest.applied == 5,
+                "after {steps} steps"
+            ),
         }
 
         cuts += 1;

@@ -1,5 +1,5 @@
-//! Environments of files: one winner of two pushes, what stays usable, and what a late proposal may
-//! not do.
+//! Tests of file environments: concurrent pushes, which revisions stay usable, and proposals that
+//! reach the log too late.
 
 use crate::world::{Bench, World, bootstrap, job, outcome, parts, record, sign};
 use saltern_store::command::{Applied, Command, FilesCommand, JobCommand};
@@ -18,25 +18,26 @@ fn commit(number: u8) -> ObjectId {
     ObjectId([number; 20])
 }
 
-fn bootstrapped(bench: &Bench) -> World {
-    let mut world = World::new(bench);
-    world.run(bootstrap()).unwrap();
-    world.enrol(&["web-1"]);
-    world
+fn bootstrapped(storage: &Bench) -> World {
+    let mut replica = World::new(storage);
+    replica.run(bootstrap()).unwrap();
+    replica.enrol(&["web-1"]);
+    replica
 }
 
-fn current(world: &World) -> Option<FileRevision> {
-    world.state.environment(TREE, &Environment::base()).map(|record| record.current)
+fn current(replica: &World) -> Option<FileRevision> {
+    replica.state.environment(TREE, &Environment::base()).map(|record| record.current)
 }
 
-/// Revision `number` of `base`, made of what is current now.
-fn advance(world: &World, number: u8) -> Advance {
+/// Builds a change that moves the environment `base` from its current revision to revision
+/// `number`.
+fn advance(replica: &World, number: u8) -> Advance {
     let layer = commit(number);
     let pushed = Some(commit(number + 100));
     Advance {
         tree: TREE,
         environment: Environment::base(),
-        previous: current(world).map(|current| current.version),
+        previous: current(replica).map(|current| current.version),
         commit: layer,
         sources: vec![Source {
             kind: SourceKind::Push,
@@ -51,134 +52,146 @@ fn advance(world: &World, number: u8) -> Advance {
     }
 }
 
-fn held_by(world: &World, holder: u64, advance: Advance) -> Command {
-    let held_until = world.now.plus(Duration::from_secs(30));
+/// Builds the command for `advance`. It states that the master `holder` keeps a copy of the commit
+/// for the next 30 seconds.
+fn held_by(replica: &World, holder: u64, advance: Advance) -> Command {
+    let held_until = replica.now.plus(Duration::from_secs(30));
     Command::Files(FilesCommand::Advance { advance, holders: vec![MasterId(holder)], held_until })
 }
 
-fn propose(world: &mut World, advance: Advance) -> Applied {
-    world.run(held_by(world, 1, advance))
+fn propose(replica: &mut World, advance: Advance) -> Applied {
+    replica.run(held_by(replica, 1, advance))
 }
 
-fn push(world: &mut World, numbers: impl IntoIterator<Item = u8>) {
+/// Moves the environment `base` to each of the revisions `numbers` in turn.
+fn push(replica: &mut World, numbers: impl IntoIterator<Item = u8>) {
     for number in numbers {
-        world.run(held_by(world, 1, advance(world, number))).unwrap();
+        replica.run(held_by(replica, 1, advance(replica, number))).unwrap();
     }
 }
 
-/// A job that names the current revisions.
-fn state_run(world: &World, slot: u64) -> (JobId, Command) {
+/// Returns the jid of a job that refers to the current revisions, and the command that opens it.
+fn state_run(replica: &World, slot: u64) -> (JobId, Command) {
     let job =
-        Job { revisions: Some(world.state.revisions()), ..job(world.now, slot, &[1], 60_000) };
+        Job { revisions: Some(replica.state.revisions()), ..job(replica.now, slot, &[1], 60_000) };
     (job.jid, Command::Job(JobCommand::Open { job: sign(&job) }))
 }
 
 #[track_caller]
-fn refused(applied: Applied, words: &str) {
-    let said = applied.unwrap_err().to_string();
-    assert!(said.contains(words), "{said}");
+fn refused(applied: Applied, expected: &str) {
+    let message = applied.unwrap_err().to_string();
+    assert!(message.contains(expected), "{message}");
 }
 
 #[test]
 fn of_two_pushes_one_wins_also_when_the_same_files_are_current_again() {
-    let mut world = bootstrapped(&Bench::memory());
-    let first = advance(&world, 9);
-    push(&mut world, [1]);
+    let mut replica = bootstrapped(&Bench::memory());
+    let first = advance(&replica, 9);
+    push(&mut replica, [1]);
     refused(
-        propose(&mut world, first),
+        propose(&mut replica, first),
         "another change of files/base came first (master 1 moved it to 0101",
     );
-    let slow = advance(&world, 9);
-    push(&mut world, [2, 1]);
-    refused(propose(&mut world, slow), "yours was not made");
-    assert_eq!(world.state.usable(TREE), [commit(1), commit(2)].into());
-    assert!(world.state.usable(TreeKind::Pillar).is_empty());
+
+    // The environment moves away and back to the same commit before this push arrives.
+    let slow = advance(&replica, 9);
+    push(&mut replica, [2, 1]);
+    refused(propose(&mut replica, slow), "yours was not made");
+    assert_eq!(replica.state.usable(TREE), [commit(1), commit(2)].into());
+    assert!(replica.state.usable(TreeKind::Pillar).is_empty());
 }
 
 #[test]
 fn a_proposal_counts_only_while_its_holders_do() {
-    let mut world = bootstrapped(&Bench::memory());
-    let late = held_by(&world, 1, advance(&world, 1));
-    world.pass(31);
-    refused(world.run(late), "was not made current, because it reached the log too late");
+    let mut replica = bootstrapped(&Bench::memory());
+    let late = held_by(&replica, 1, advance(&replica, 1));
+    replica.pass(31);
+    refused(replica.run(late), "was not made current, because it reached the log too late");
     refused(
-        world.run(held_by(&world, 2, advance(&world, 1))),
+        replica.run(held_by(&replica, 2, advance(&replica, 1))),
         "master 2, which had a copy, left the cluster",
     );
-    assert_eq!(current(&world), None);
+    assert_eq!(current(&replica), None);
 }
 
 #[test]
 fn an_open_job_keeps_its_revision_usable_over_pushes_a_restart_and_a_removal() {
-    for bench in Bench::both() {
-        let mut world = bootstrapped(&bench);
-        push(&mut world, [1]);
-        let (jid, open) = state_run(&world, 1);
-        let (_, late) = state_run(&world, 2);
-        world.run(open).unwrap();
-        world.state.flush().unwrap();
-        drop(world.state);
-        world.state = bench.state();
-        push(&mut world, 2..=30);
-        assert_eq!(world.state.usable(TREE).len(), REVISIONS_KEPT + 1);
-        assert!(world.state.is_usable(TREE, commit(1)) && !world.state.is_usable(TREE, commit(10)));
+    for storage in Bench::both() {
+        let mut replica = bootstrapped(&storage);
+        push(&mut replica, [1]);
+        let (jid, open) = state_run(&replica, 1);
+        let (_, late) = state_run(&replica, 2);
+        replica.run(open).unwrap();
+        replica.state.flush().unwrap();
+        drop(replica.state);
+        replica.state = storage.state();
 
-        let previous = current(&world).unwrap().version;
+        // Revision 1 stays usable beyond the usual number of revisions, because the open job refers
+        // to it.
+        push(&mut replica, 2..=30);
+        assert_eq!(replica.state.usable(TREE).len(), REVISIONS_KEPT + 1);
+        assert!(
+            replica.state.is_usable(TREE, commit(1)) && !replica.state.is_usable(TREE, commit(10))
+        );
+
+        // It even outlives the removal of its environment.
+        let previous = current(&replica).unwrap().version;
         let remove = Command::Files(FilesCommand::Remove {
             tree: TREE,
             environment: Environment::base(),
             previous,
         });
-        world.run(remove.clone()).unwrap();
-        refused(world.run(remove), "it was removed");
-        assert_eq!((current(&world), world.state.usable(TREE)), (None, [commit(1)].into()));
+        replica.run(remove.clone()).unwrap();
+        refused(replica.run(remove), "it was removed");
+        assert_eq!((current(&replica), replica.state.usable(TREE)), (None, [commit(1)].into()));
 
-        world.run(record(1, parts(jid, &outcome("done", true)))).unwrap();
-        world.run(Command::Tick).unwrap();
-        assert!(world.state.usable(TREE).is_empty());
-        refused(world.run(late), "is no longer usable: start again from the current one");
+        // Once the job has finished, no new job can refer to the revision.
+        replica.run(record(1, parts(jid, &outcome("done", true)))).unwrap();
+        replica.run(Command::Tick).unwrap();
+        assert!(replica.state.usable(TREE).is_empty());
+        refused(replica.run(late), "is no longer usable: start again from the current one");
     }
 }
 
 #[test]
 fn an_environment_that_forgets_a_revision_falls_back_with_its_sources() {
-    let mut world = bootstrapped(&Bench::memory());
-    push(&mut world, [1]);
-    let first = current(&world);
-    push(&mut world, [2, 3]);
+    let mut replica = bootstrapped(&Bench::memory());
+    push(&mut replica, [1]);
+    let first = current(&replica);
+    push(&mut replica, [2, 3]);
     let forget = |lost: &[(TreeKind, ObjectId)]| {
         Command::Files(FilesCommand::Forget { lost: lost.to_vec() })
     };
-    world
+    replica
         .run(forget(&[(TREE, commit(2)), (TREE, commit(3)), (TreeKind::Pillar, commit(1))]))
         .unwrap();
-    assert_eq!(current(&world), first);
+    assert_eq!(current(&replica), first);
 
-    world.run(forget(&[(TREE, commit(1))])).unwrap();
-    assert_eq!(world.state.environments(), []);
+    replica.run(forget(&[(TREE, commit(1))])).unwrap();
+    assert_eq!(replica.state.environments(), []);
 }
 
 #[test]
 fn a_push_needs_its_right_and_is_audited_with_both_commits() {
-    let mut world = bootstrapped(&Bench::memory());
-    push(&mut world, [1]);
-    let command = held_by(&world, 1, Advance { forced: true, ..advance(&world, 2) });
+    let mut replica = bootstrapped(&Bench::memory());
+    push(&mut replica, [1]);
+    let command = held_by(&replica, 1, Advance { forced: true, ..advance(&replica, 2) });
     let actor = |role| Actor { name: "ada".into(), role, token: None };
-    refused(world.run_as(actor(Role::Operator), command.clone()), "ada");
-    world.run_as(actor(Role::Admin), command.clone()).unwrap();
-    assert_eq!(current(&world).unwrap().by, "ada");
+    refused(replica.run_as(actor(Role::Operator), command.clone()), "ada");
+    replica.run_as(actor(Role::Admin), command.clone()).unwrap();
+    assert_eq!(current(&replica).unwrap().by, "ada");
 
-    let (action, target) = world.state.describe(&command);
+    let (action, target) = replica.state.describe(&command);
     assert_eq!(action, "files.force-push");
     assert!(target.ends_with(&format!("commit {} to {}", commit(101), commit(102))), "{target}");
 }
 
 #[test]
 fn environments_and_their_sources_are_bounded() {
-    let mut world = bootstrapped(&Bench::memory());
-    let new = advance(&world, 1);
+    let mut replica = bootstrapped(&Bench::memory());
+    let new = advance(&replica, 1);
     refused(
-        propose(&mut world, Advance { sources: Vec::new(), ..new.clone() }),
+        propose(&mut replica, Advance { sources: Vec::new(), ..new.clone() }),
         "would have 0 sources: give it 1 to 128, with names of at most 512 bytes",
     );
 
@@ -187,18 +200,18 @@ fn environments_and_their_sources_are_bounded() {
         ..new.clone()
     };
     for number in 0..240 {
-        propose(&mut world, named(number)).unwrap();
+        propose(&mut replica, named(number)).unwrap();
     }
 
-    refused(propose(&mut world, named(240)), "only an admin may add the last 16");
+    refused(propose(&mut replica, named(240)), "only an admin may add the last 16");
 
     let admin = Actor { name: "root".into(), role: Role::Admin, token: None };
     for number in 240..ENVIRONMENTS_MAX {
-        world.run_as(admin.clone(), held_by(&world, 1, named(number))).unwrap();
+        replica.run_as(admin.clone(), held_by(&replica, 1, named(number))).unwrap();
     }
 
     refused(
-        world.run_as(admin, held_by(&world, 1, new)),
+        replica.run_as(admin, held_by(&replica, 1, new)),
         "which is the limit: remove one before you add base",
     );
 }

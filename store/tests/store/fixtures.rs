@@ -1,7 +1,8 @@
-//! Frozen bytes: what a released version has written must be readable for ever. From the first
-//! release on a fixture is never changed, only added.
+//! Tests against frozen encodings. Data that a released version has written must stay readable
+//! forever, so after the first release fixtures are only added and never changed.
 //!
-//! `UPDATE_FIXTURES=1 cargo nextest run --workspace --test store` writes the ones that are missing.
+//! `UPDATE_FIXTURES=1 cargo nextest run --workspace --test store` writes the fixtures that are
+//! missing.
 
 use crate::world::{
     BEGIN, Bench, World, accept, affirm, bootstrap_at, cluster, current, delete, deliver, digest,
@@ -14,6 +15,7 @@ use saltern_wire::level::LEVEL;
 use saltern_wire::{JobId, LogicalTime, MasterId, RequestId};
 use serde_json::json;
 
+/// Returns one sample of each kind of command, with the name of its fixture file.
 fn families() -> Vec<(&'static str, Command)> {
     let opened = LogicalTime::from_unix_micros(BEGIN);
     let jid = JobId::mint(opened, 1);
@@ -95,14 +97,15 @@ fn proposals_of_earlier_versions_are_read() {
     }
 }
 
-/// A state with a row in nearly every table.
-fn populated(bench: &Bench) -> World {
-    let mut world = World::new(bench);
-    world.run(bootstrap_at(LEVEL)).unwrap();
-    world.enrol(&["web1", "web2"]);
-    world.run(submit("web3")).unwrap();
+/// Creates a replica with a row in nearly every table.
+fn populated(storage: &Bench) -> World {
+    let mut replica = World::new(storage);
+    replica.run(bootstrap_at(LEVEL)).unwrap();
+    replica.enrol(&["web1", "web2"]);
+    replica.run(submit("web3")).unwrap();
 
-    world
+    // A second key for an accepted minion is stored as denied.
+    replica
         .run(Command::Key(KeyCommand::Submit {
             minion: id("web1"),
             public_key: public_key("web1", 1),
@@ -110,57 +113,59 @@ fn populated(bench: &Bench) -> World {
         }))
         .unwrap();
 
-    // These would undo or repeat what the others do.
-    let later = ["master_found", "master_rejoin", "mine_affirm", "master_refound", "job_deliver"];
-    for (_, command) in families().into_iter().filter(|(name, _)| !later.contains(name)) {
-        let item = world.item_as(Some(RequestId::from_bytes([world.next as u8; 16])), command);
-        world.state.apply(&[item]).unwrap();
+    // Apply the sample commands, except those that would undo or repeat the others.
+    let skipped = ["master_found", "master_rejoin", "mine_affirm", "master_refound", "job_deliver"];
+    for (_, command) in families().into_iter().filter(|(name, _)| !skipped.contains(name)) {
+        let item = replica.item_as(Some(RequestId::from_bytes([replica.next as u8; 16])), command);
+        replica.state.apply(&[item]).unwrap();
     }
 
-    world.enrol(&["web1"]);
-    let jid = world.open(9, &[2, 3]);
-    world.run(take(jid, 2)).unwrap();
+    // Add an incomplete return, two conflicting returns, and a return for an unknown job.
+    replica.enrol(&["web1"]);
+    let jid = replica.open(9, &[2, 3]);
+    replica.run(take(jid, 2)).unwrap();
     let long = parts(jid, &outcome(&"x".repeat(300_000), true));
-    world.run(record(2, long[..1].to_vec())).unwrap();
-    world.run(record(3, parts(jid, &outcome("one", true)))).unwrap();
-    world.run(record(3, parts(jid, &outcome("two", true)))).unwrap();
-    world
+    replica.run(record(2, long[..1].to_vec())).unwrap();
+    replica.run(record(3, parts(jid, &outcome("one", true)))).unwrap();
+    replica.run(record(3, parts(jid, &outcome("two", true)))).unwrap();
+    replica
         .run(record(2, parts(JobId::mint(LogicalTime::ZERO, 3), &outcome("orphan", true))))
         .unwrap();
-    world
+    replica
 }
 
 #[test]
 fn a_state_of_an_earlier_version_is_read_and_means_the_same() {
-    let made = Bench::memory();
-    let bench = Bench::memory();
-    let world = populated(&made);
+    let source = Bench::memory();
+    let storage = Bench::memory();
+    let replica = populated(&source);
     let path = here("fixtures").join("state-1.bin");
-    let live = bench.dir("state").join("state-1");
+    let live = storage.dir("state").join("state-1");
 
     if !path.exists() && std::env::var_os("UPDATE_FIXTURES").is_some() {
         let snapshots =
-            Snapshots::open(made.engine.clone(), &made.dir("snapshots"), StoreHealth::new())
+            Snapshots::open(source.engine.clone(), &source.dir("snapshots"), StoreHealth::new())
                 .unwrap();
-        let made = snapshots.create(&world.state).unwrap();
-        let file = &made.manifest.files[0];
-        let bytes = snapshots.read_chunk(&made.manifest.id, &file.name, 0, 1 << 24).unwrap();
+        let snapshot = snapshots.create(&replica.state).unwrap();
+        let file = &snapshot.manifest.files[0];
+        let bytes = snapshots.read_chunk(&snapshot.manifest.id, &file.name, 0, 1 << 24).unwrap();
         std::fs::write(&path, bytes).unwrap();
     }
 
+    // Open the frozen file as a replica's tables, and compare them with the freshly built ones.
     let frozen = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    bench.engine.append_file(&live.join("tables"), &frozen).unwrap();
-    bench.engine.replace_file(&bench.dir("state").join("CURRENT"), &current(1)).unwrap();
-    let state = bench.state();
-    assert_eq!(state.position(), world.state.position());
-    assert_eq!(state.counts(), world.state.counts());
-    assert_eq!(state.master_list(), world.state.master_list());
-    for jid in world.state.jobs(None, 99, false).unwrap().iter().map(|job| job.jid) {
-        assert_eq!(state.job(&jid).unwrap(), world.state.job(&jid).unwrap());
-        assert_eq!(state.returns(&jid).unwrap(), world.state.returns(&jid).unwrap());
-        assert_eq!(state.progress(&jid).unwrap(), world.state.progress(&jid).unwrap());
+    storage.engine.append_file(&live.join("tables"), &frozen).unwrap();
+    storage.engine.replace_file(&storage.dir("state").join("CURRENT"), &current(1)).unwrap();
+    let tables = storage.state();
+    assert_eq!(tables.position(), replica.state.position());
+    assert_eq!(tables.counts(), replica.state.counts());
+    assert_eq!(tables.master_list(), replica.state.master_list());
+    for jid in replica.state.jobs(None, 99, false).unwrap().iter().map(|job| job.jid) {
+        assert_eq!(tables.job(&jid).unwrap(), replica.state.job(&jid).unwrap());
+        assert_eq!(tables.returns(&jid).unwrap(), replica.state.returns(&jid).unwrap());
+        assert_eq!(tables.progress(&jid).unwrap(), replica.state.progress(&jid).unwrap());
     }
 
-    // As long as the format is the first one, the same commands make the same bytes.
-    assert_eq!(digest(&state), digest(&world.state));
+    // As long as the format has not changed, the same commands produce the same bytes.
+    assert_eq!(digest(&tables), digest(&replica.state));
 }

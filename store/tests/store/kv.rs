@@ -1,4 +1,4 @@
-//! One suite over both engines: what every instance promises.
+//! Tests of the key-value interface, which both engines must pass.
 
 use crate::world::Bench;
 use saltern_store::StoreError;
@@ -21,8 +21,8 @@ fn keys(rows: &[Row]) -> Vec<&str> {
 
 #[test]
 fn rows_are_read_in_order_within_their_span() {
-    for bench in Bench::both() {
-        let kv = bench.engine.open_state(&bench.dir("kv")).unwrap();
+    for storage in Bench::both() {
+        let kv = storage.engine.open_state(&storage.dir("kv")).unwrap();
         put(
             kv.as_ref(),
             Table::Jobs,
@@ -30,15 +30,16 @@ fn rows_are_read_in_order_within_their_span() {
         );
         put(kv.as_ref(), Table::Keys, &[("b", "other")]);
         put(kv.as_ref(), Table::Timeline, &[("b", "other")]);
+
         let scan =
             |span: &Span, direction, limit| kv.scan(Table::Jobs, span, direction, limit).unwrap();
         let all = scan(&Span::all(), Direction::Forward, 99);
-        assert_eq!(keys(&all), ["a", "b", "c", "ca", "d"], "{}", bench.name);
+        assert_eq!(keys(&all), ["a", "b", "c", "ca", "d"], "{}", storage.name);
         assert_eq!(
             keys(&scan(&Span::all(), Direction::Backward, 2)),
             ["d", "ca"],
             "{}",
-            bench.name
+            storage.name
         );
 
         assert_eq!(keys(&scan(&Span::between("b", "d"), Direction::Forward, 99)), ["b", "c", "ca"]);
@@ -56,8 +57,8 @@ fn rows_are_read_in_order_within_their_span() {
 
 #[test]
 fn long_tables_are_read_whole_in_both_directions() {
-    for bench in Bench::both() {
-        let kv = bench.engine.open_state(&bench.dir("kv")).unwrap();
+    for storage in Bench::both() {
+        let kv = storage.engine.open_state(&storage.dir("kv")).unwrap();
         let mut batch = Batch::default();
         for number in 0..1000u32 {
             batch.put(Table::Returns, number.to_be_bytes(), [1]);
@@ -71,15 +72,15 @@ fn long_tables_are_read_whole_in_both_directions() {
                 .collect::<Vec<_>>()
         };
 
-        assert!(read(Direction::Forward).into_iter().eq(0..1000), "{}", bench.name);
-        assert!(read(Direction::Backward).into_iter().eq((0..1000).rev()), "{}", bench.name);
+        assert!(read(Direction::Forward).into_iter().eq(0..1000), "{}", storage.name);
+        assert!(read(Direction::Backward).into_iter().eq((0..1000).rev()), "{}", storage.name);
     }
 }
 
 #[test]
 fn a_batch_happens_in_its_order() {
-    for bench in Bench::both() {
-        let kv = bench.engine.open_state(&bench.dir("kv")).unwrap();
+    for storage in Bench::both() {
+        let kv = storage.engine.open_state(&storage.dir("kv")).unwrap();
         put(kv.as_ref(), Table::Jobs, &[("a", "1"), ("b", "2"), ("c", "3")]);
         let mut batch = Batch::default();
         batch.put(Table::Jobs, "bb", "gone");
@@ -89,48 +90,48 @@ fn a_batch_happens_in_its_order() {
         batch.delete(Table::Jobs, "d");
         kv.write(batch).unwrap();
         let rows = kv.scan(Table::Jobs, &Span::all(), Direction::Forward, 99).unwrap();
-        assert_eq!(keys(&rows), ["b", "c"], "{}", bench.name);
+        assert_eq!(keys(&rows), ["b", "c"], "{}", storage.name);
         assert_eq!(rows[0].1, b"again");
     }
 }
 
 #[test]
 fn what_was_written_is_there_after_reopening() {
-    for bench in Bench::both() {
-        let dir = bench.dir("kv");
-        let kv = bench.engine.open_state(&dir).unwrap();
+    for storage in Bench::both() {
+        let dir = storage.dir("kv");
+        let kv = storage.engine.open_state(&dir).unwrap();
         put(kv.as_ref(), Table::Jobs, &[("a", "1")]);
         drop(kv);
-        let kv = bench.engine.open_state(&dir).unwrap();
-        assert_eq!(kv.get(Table::Jobs, b"a").unwrap(), Some(b"1".to_vec()), "{}", bench.name);
+        let kv = storage.engine.open_state(&dir).unwrap();
+        assert_eq!(kv.get(Table::Jobs, b"a").unwrap(), Some(b"1".to_vec()), "{}", storage.name);
 
-        let dir = bench.dir("log");
-        let log = bench.engine.open_log(&dir).unwrap();
+        let dir = storage.dir("log");
+        let log = storage.engine.open_log(&dir).unwrap();
         put(log.as_ref(), Table::Log, &[("a", "1")]);
         log.sync().unwrap();
         drop(log);
-        let log = bench.engine.open_log(&dir).unwrap();
-        assert_eq!(log.get(Table::Log, b"a").unwrap(), Some(b"1".to_vec()), "{}", bench.name);
+        let log = storage.engine.open_log(&dir).unwrap();
+        assert_eq!(log.get(Table::Log, b"a").unwrap(), Some(b"1".to_vec()), "{}", storage.name);
     }
 }
 
 #[test]
 fn a_directory_is_open_once() {
-    for bench in Bench::both() {
-        let dir = bench.dir("kv");
-        let first = bench.engine.open_state(&dir).unwrap();
-        let second = bench.engine.open_state(&dir).err().unwrap();
-        assert!(matches!(second, StoreError::Locked { .. }), "{}: {second}", bench.name);
+    for storage in Bench::both() {
+        let dir = storage.dir("kv");
+        let first = storage.engine.open_state(&dir).unwrap();
+        let second = storage.engine.open_state(&dir).err().unwrap();
+        assert!(matches!(second, StoreError::Locked { .. }), "{}: {second}", storage.name);
         assert!(second.to_string().contains(&dir.display().to_string()), "{second}");
         drop(first);
-        assert!(bench.engine.open_state(&dir).is_ok(), "{}", bench.name);
+        assert!(storage.engine.open_state(&dir).is_ok(), "{}", storage.name);
     }
 }
 
 #[test]
 fn a_directory_that_cannot_be_used_is_named() {
-    let bench = Bench::rocks();
-    let file = bench.dir("file");
+    let storage = Bench::rocks();
+    let file = storage.dir("file");
     std::fs::write(&file, "not a directory").unwrap();
     let refused = RocksEngine.open_log(&file.join("log")).err().unwrap();
     assert!(matches!(refused, StoreError::Directory { .. }), "{refused}");
@@ -140,17 +141,17 @@ fn a_directory_that_cannot_be_used_is_named() {
 
 #[test]
 fn a_checkpoint_stands_still_while_the_instance_goes_on() {
-    for bench in Bench::both() {
-        let kv = bench.engine.open_state(&bench.dir("kv")).unwrap();
+    for storage in Bench::both() {
+        let kv = storage.engine.open_state(&storage.dir("kv")).unwrap();
         put(kv.as_ref(), Table::Jobs, &[("a", "1")]);
         put(kv.as_ref(), Table::Keys, &[("k", "1")]);
-        kv.checkpoint(&bench.dir("copy")).unwrap();
+        kv.checkpoint(&storage.dir("copy")).unwrap();
         put(kv.as_ref(), Table::Jobs, &[("a", "2"), ("b", "2")]);
-        bench.engine.clone_dir(&bench.dir("copy"), &bench.dir("clone")).unwrap();
-        let copy = bench.engine.open_state(&bench.dir("clone")).unwrap();
+        storage.engine.clone_dir(&storage.dir("copy"), &storage.dir("clone")).unwrap();
+        let copy = storage.engine.open_state(&storage.dir("clone")).unwrap();
         put(copy.as_ref(), Table::Jobs, &[("c", "3")]);
         let rows = copy.scan(Table::Jobs, &Span::all(), Direction::Forward, 99).unwrap();
-        assert_eq!(keys(&rows), ["a", "c"], "{}", bench.name);
+        assert_eq!(keys(&rows), ["a", "c"], "{}", storage.name);
         assert_eq!(rows[0].1, b"1");
         assert_eq!(copy.get(Table::Keys, b"k").unwrap(), Some(b"1".to_vec()));
         assert_eq!(kv.get(Table::Jobs, b"c").unwrap(), None);
@@ -159,27 +160,27 @@ fn a_checkpoint_stands_still_while_the_instance_goes_on() {
 
 #[test]
 fn files_are_kept_and_removed() {
-    for bench in Bench::both() {
-        let engine = bench.engine.as_ref();
-        let dir = bench.dir("files");
+    for storage in Bench::both() {
+        let engine = storage.engine.as_ref();
+        let dir = storage.dir("files");
         engine.make_dir(&dir.join("a")).unwrap();
         engine.append_file(&dir.join("a/x"), b"hello ").unwrap();
         engine.append_file(&dir.join("a/x"), b"world").unwrap();
         engine.sync_file(&dir.join("a/x")).unwrap();
         engine.replace_file(&dir.join("CURRENT"), b"one").unwrap();
         engine.replace_file(&dir.join("CURRENT"), b"two").unwrap();
-        assert_eq!(engine.list(&dir).unwrap(), ["CURRENT", "a"], "{}", bench.name);
+        assert_eq!(engine.list(&dir).unwrap(), ["CURRENT", "a"], "{}", storage.name);
         assert_eq!(engine.read_file(&dir.join("a/x"), 6, 3).unwrap(), b"wor");
         assert_eq!(engine.read_file(&dir.join("a/x"), 11, 3).unwrap(), b"");
         assert_eq!(engine.read_file(&dir.join("CURRENT"), 0, 99).unwrap(), b"two");
 
         engine.rename(&dir.join("a"), &dir.join("b")).unwrap();
-        assert_eq!(engine.file_len(&dir.join("b/x")).unwrap(), Some(11), "{}", bench.name);
+        assert_eq!(engine.file_len(&dir.join("b/x")).unwrap(), Some(11), "{}", storage.name);
         assert_eq!(engine.file_len(&dir.join("a/x")).unwrap(), None);
 
         engine.remove(&dir.join("b")).unwrap();
         engine.remove(&dir.join("b")).unwrap();
-        assert_eq!(engine.list(&dir).unwrap(), ["CURRENT"], "{}", bench.name);
+        assert_eq!(engine.list(&dir).unwrap(), ["CURRENT"], "{}", storage.name);
         assert!(engine.list(&dir.join("nowhere")).unwrap().is_empty());
     }
 }
@@ -191,6 +192,9 @@ fn a_crash_loses_exactly_what_was_not_durable() {
     let state_dir = Path::new("m/state");
     let log = disk.open_log(log_dir).unwrap();
     let state = disk.open_state(state_dir).unwrap();
+
+    // The log is made durable by `sync`, but the tables only by `flush`. Each gets one more write
+    // that is not durable.
     put(log.as_ref(), Table::Log, &[("a", "1"), ("b", "1")]);
     log.sync().unwrap();
     put(log.as_ref(), Table::Log, &[("b", "2"), ("c", "2")]);
@@ -202,6 +206,7 @@ fn a_crash_loses_exactly_what_was_not_durable() {
     disk.sync_file(Path::new("m/f")).unwrap();
     disk.append_file(Path::new("m/f"), b" not").unwrap();
     disk.append_file(Path::new("m/g"), b"never").unwrap();
+
     disk.crash();
     assert!(log.get(Table::Log, b"a").is_err(), "a handle from before the crash is dead");
 

@@ -1,4 +1,4 @@
-//! Properties: whatever the commands are, these hold.
+//! Property tests: invariants that hold for any sequence of commands.
 
 use crate::world::{
     BEGIN, Bench, World, accept, delete, digest, facts, id, job, mine, outcome, parts, public_key,
@@ -15,7 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// A command in small numbers, so that histories meet the same minions and jobs again and again.
+/// A random command. Its values come from small ranges, so that a history uses the same minions and
+/// jobs repeatedly.
+///
+/// A `usize` is an index into `NAMES`, and a `slot` identifies a job.
 #[derive(Debug, Clone)]
 enum Step {
     Submit(usize, u8),
@@ -30,7 +33,8 @@ enum Step {
     Tick,
 }
 
-/// A step, how many seconds pass before it, and whether it carries a request id (out of a few).
+/// A step, the number of seconds that pass before it, and its optional request id (one of a few
+/// values).
 type Move = (Step, u64, Option<u8>);
 
 fn step() -> impl Strategy<Value = Step> {
@@ -41,13 +45,15 @@ fn step() -> impl Strategy<Value = Step> {
         Just(OutcomeKind::Refused)
     ];
 
+    let ttl_ms = prop_oneof![Just(1000u64), Just(600_000)];
+
     prop_oneof![
         2 => (name.clone(), 0..2u8).prop_map(|(name, key)| Step::Submit(name, key)),
         3 => name.clone().prop_map(Step::Accept),
         1 => name.clone().prop_map(Step::Reject),
         1 => name.clone().prop_map(Step::Delete),
         1 => (name, 0..2u64).prop_map(|(name, incarnation)| Step::Facts(name, incarnation)),
-        3 => (0..6u64, proptest::collection::vec(1..8u32, 1..6), prop_oneof![Just(1000u64), Just(600_000)])
+        3 => (0..6u64, proptest::collection::vec(1..8u32, 1..6), ttl_ms)
             .prop_map(|(slot, targets, ttl_ms)| Step::Open { slot, targets, ttl_ms }),
         3 => (0..6u64, 1..8u32).prop_map(|(slot, ordinal)| Step::Take { slot, ordinal }),
         6 => (0..6u64, 1..8u32, 0..2u8, kind)
@@ -64,8 +70,8 @@ fn history() -> impl Strategy<Value = Vec<Move>> {
     proptest::collection::vec((step(), seconds, request), 1..60)
 }
 
-/// The jid of a slot: the same whenever it is opened, so that returns find it, and early ones come
-/// before it.
+/// Returns the jid of job number `slot`. It does not depend on when the job is opened, so returns
+/// can refer to the job, even before it exists.
 fn jid(slot: u64) -> JobId {
     JobId::mint(LogicalTime::from_unix_micros(BEGIN), slot)
 }
@@ -82,9 +88,9 @@ fn command(step: &Step, now: LogicalTime) -> Command {
         Step::Delete(name) => delete(NAMES[*name]),
         Step::Facts(name, incarnation) => facts(NAMES[*name], *incarnation, "debian"),
         Step::Open { slot, targets, ttl_ms } => {
-            let intent =
+            let new_job =
                 saltern_wire::job::Job { jid: jid(*slot), ..job(now, *slot, targets, *ttl_ms) };
-            Command::Job(JobCommand::Open { job: sign(&intent) })
+            Command::Job(JobCommand::Open { job: sign(&new_job) })
         }
         Step::Take { slot, ordinal } => take(jid(*slot), *ordinal),
         Step::Return { slot, ordinal, value, kind } => {
@@ -99,22 +105,24 @@ fn command(step: &Step, now: LogicalTime) -> Command {
     }
 }
 
-fn play(world: &mut World, (step, seconds, request): &Move) -> AppliedEntry {
-    world.pass(*seconds);
+/// Advances the clock and applies one step.
+fn play(replica: &mut World, (step, seconds, request): &Move) -> AppliedEntry {
+    replica.pass(*seconds);
     let request = request.map(|number| RequestId::from_bytes([number; 16]));
-    let item = world.item_as(request, command(step, world.now));
-    world.state.apply(&[item]).unwrap().remove(0)
+    let item = replica.item_as(request, command(step, replica.now));
+    replica.state.apply(&[item]).unwrap().remove(0)
 }
 
-/// Runs `law` over `cases` histories. The seed is fixed: what passes here passes everywhere.
-fn check(cases: u32, law: impl Fn(Vec<Move>)) {
+/// Checks `property` on `cases` random histories. The seed is fixed, so the result is the same on
+/// every machine.
+fn check(cases: u32, property: impl Fn(Vec<Move>)) {
     let config = Config { cases, failure_persistence: None, ..Config::default() };
     let rng = proptest::test_runner::TestRng::deterministic_rng(
         proptest::test_runner::RngAlgorithm::ChaCha,
     );
     let mut runner = TestRunner::new_with_rng(config, rng);
-    let run = |moves| {
-        law(moves);
+    let run = |steps| {
+        property(steps);
         Ok(())
     };
     runner.run(&history(), run).unwrap();
@@ -122,19 +130,19 @@ fn check(cases: u32, law: impl Fn(Vec<Move>)) {
 
 #[test]
 fn equal_histories_make_equal_bytes_on_both_engines() {
-    check(24, |moves| {
+    check(24, |steps| {
         let [memory, rocks] = Bench::both();
         let mut one = World::new(&memory);
         let mut two = World::new(&rocks);
-        for (number, step) in moves.iter().enumerate() {
+        for (number, step) in steps.iter().enumerate() {
             let first = play(&mut one, step);
             let second = play(&mut two, step);
             assert_eq!(first.applied, second.applied);
             assert_eq!(first.effects, second.effects);
 
             if number % 20 == 19 {
-                // Reopening in the middle changes nothing: what is in memory is what is on the
-                // disk.
+                // Reopening must change nothing, because the in-memory index matches the stored
+                // rows.
                 drop(two.state);
                 two.state = rocks.state();
             }
@@ -146,51 +154,59 @@ fn equal_histories_make_equal_bytes_on_both_engines() {
 
 #[test]
 fn every_targeted_minion_is_in_exactly_one_state_and_moves_only_forward() {
-    check(150, |moves| {
-        let mut world = World::new(&Bench::memory());
+    check(150, |steps| {
+        let mut replica = World::new(&Bench::memory());
         let mut before: BTreeMap<(JobId, Ordinal), Progress> = BTreeMap::new();
-        for step in &moves {
-            play(&mut world, step);
-            let mut now = BTreeMap::new();
+        for step in &steps {
+            play(&mut replica, step);
+
+            // Check that all views of each job agree on the progress of its minions.
+            let mut current = BTreeMap::new();
             for slot in 0..6 {
-                let Some(job) = world.state.job(&jid(slot)).unwrap() else { continue };
-                let standing = world.state.progress(&jid(slot)).unwrap();
+                let Some(job) = replica.state.job(&jid(slot)).unwrap() else { continue };
+                let all_progress = replica.state.progress(&jid(slot)).unwrap();
                 assert!(
-                    standing.iter().map(|(ordinal, ..)| ordinal.0).eq(&job.expected),
+                    all_progress.iter().map(|(ordinal, ..)| ordinal.0).eq(&job.expected),
                     "each minion once"
                 );
 
-                let owing = standing.iter().filter(|(.., progress)| owes(*progress)).count();
+                let outstanding =
+                    all_progress.iter().filter(|(.., progress)| owes(*progress)).count();
                 assert_eq!(
-                    owing == 0,
+                    outstanding == 0,
                     job.done.is_some(),
-                    "done when no minion owes an answer: {standing:?}"
+                    "done when no minion owes an answer: {all_progress:?}"
                 );
-                assert_eq!(world.state.open_jobs().contains(&jid(slot)), job.done.is_none());
+                assert_eq!(replica.state.open_jobs().contains(&jid(slot)), job.done.is_none());
 
-                for (ordinal, _, progress) in standing {
-                    let returned = world.state.return_of(&jid(slot), ordinal).unwrap();
+                for (ordinal, _, progress) in all_progress {
+                    let returned = replica.state.return_of(&jid(slot), ordinal).unwrap();
                     assert_eq!(returned.is_some(), has_result(progress), "{progress:?}");
-                    let owed =
-                        world.state.open_jobs_for(ordinal).iter().any(|owed| owed.jid == jid(slot));
+                    let owed = replica
+                        .state
+                        .open_jobs_for(ordinal)
+                        .iter()
+                        .any(|owed| owed.jid == jid(slot));
                     assert_eq!(owed, owes(progress));
-                    now.insert((jid(slot), ordinal), progress);
+                    current.insert((jid(slot), ordinal), progress);
                 }
             }
 
-            for (key, progress) in &now {
-                let was = before.get(key).copied().unwrap_or(Progress::Waiting);
+            // Check that each minion made a legal transition.
+            for (key, progress) in &current {
+                let previous = before.get(key).copied().unwrap_or(Progress::Waiting);
                 assert!(
-                    may_follow(was, *progress),
-                    "{key:?}: {was:?} became {progress:?} by {step:?}"
+                    may_follow(previous, *progress),
+                    "{key:?}: {previous:?} became {progress:?} by {step:?}"
                 );
             }
 
-            before = now;
+            before = current;
         }
     });
 }
 
+/// Returns whether a minion with this progress still has to return.
 fn owes(progress: Progress) -> bool {
     matches!(progress, Progress::Waiting | Progress::Accepted)
 }
@@ -199,17 +215,19 @@ fn has_result(progress: Progress) -> bool {
     matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted)
 }
 
-fn may_follow(was: Progress, is: Progress) -> bool {
-    was == is
-        || match was {
+/// Returns whether a minion's progress in an unbatched job may change from `previous` to `current`.
+fn may_follow(previous: Progress, current: Progress) -> bool {
+    previous == current
+        || match previous {
             Progress::Waiting => true,
             Progress::Accepted => {
-                has_result(is) || matches!(is, Progress::Unreachable | Progress::Cancelled)
+                has_result(current)
+                    || matches!(current, Progress::Unreachable | Progress::Cancelled)
             }
             Progress::Expired | Progress::Unreachable | Progress::Cancelled | Progress::Killed => {
-                has_result(is)
+                has_result(current)
             }
-            // Batch jobs have their own laws.
+            // Only batches and deployments use these states, and they have their own tests.
             Progress::Held | Progress::Skipped | Progress::Superseded => false,
             Progress::Returned | Progress::Failed | Progress::Interrupted => false,
         }
@@ -217,11 +235,11 @@ fn may_follow(was: Progress, is: Progress) -> bool {
 
 #[test]
 fn a_return_counts_once_however_often_it_comes() {
-    check(150, |moves| {
-        let mut world = World::new(&Bench::memory());
+    check(150, |steps| {
+        let mut replica = World::new(&Bench::memory());
         let mut counted: BTreeSet<(JobId, Ordinal)> = BTreeSet::new();
-        for (step, seconds, _) in &moves {
-            let first = play(&mut world, &(step.clone(), *seconds, None));
+        for (step, seconds, _) in &steps {
+            let first = play(&mut replica, &(step.clone(), *seconds, None));
             for effect in &first.effects {
                 if let Effect::Returned { record } = effect {
                     assert!(counted.insert((record.jid, record.ordinal)), "{record:?} came twice");
@@ -229,36 +247,42 @@ fn a_return_counts_once_however_often_it_comes() {
             }
 
             if let Step::Return { slot, ordinal, .. } = step {
-                let held = world.state.return_of(&jid(*slot), Ordinal(*ordinal)).unwrap();
-                let again = play(&mut world, &(step.clone(), 0, None));
-                let Ok(Reply::Recorded(verdicts)) = &again.applied else { panic!("{again:?}") };
+                let stored = replica.state.return_of(&jid(*slot), Ordinal(*ordinal)).unwrap();
+                let repeated = play(&mut replica, &(step.clone(), 0, None));
+                let Ok(Reply::Recorded(verdicts)) = &repeated.applied else {
+                    panic!("{repeated:?}")
+                };
                 assert_ne!(verdicts[0], Recorded::Committed);
-                assert!(again.effects.is_empty(), "{again:?}");
-                assert_eq!(world.state.return_of(&jid(*slot), Ordinal(*ordinal)).unwrap(), held);
+                assert!(repeated.effects.is_empty(), "{repeated:?}");
+                assert_eq!(
+                    replica.state.return_of(&jid(*slot), Ordinal(*ordinal)).unwrap(),
+                    stored
+                );
             }
 
-            // A purged job may be opened and answered anew under its old jid, in this test only.
-            counted.retain(|(jid, _)| world.state.job(jid).unwrap().is_some());
+            // In this test only, a purged job can be opened again under its old jid and get new
+            // returns.
+            counted.retain(|(jid, _)| replica.state.job(jid).unwrap().is_some());
         }
     });
 }
 
 #[test]
 fn numbers_are_given_once_and_refusals_leave_nothing() {
-    check(150, |moves| {
-        let mut world = World::new(&Bench::memory());
+    check(150, |steps| {
+        let mut replica = World::new(&Bench::memory());
         let mut names: BTreeMap<Ordinal, String> = BTreeMap::new();
-        for step in &moves {
+        for step in &steps {
             let (step, seconds, _) = step;
-            let counts = world.state.counts();
-            let keys = world.state.keys();
-            let done = play(&mut world, &(step.clone(), *seconds, None));
+            let counts = replica.state.counts();
+            let keys = replica.state.keys();
+            let done = play(&mut replica, &(step.clone(), *seconds, None));
             if done.applied.is_err() {
-                assert_eq!((counts, keys), (world.state.counts(), world.state.keys()));
+                assert_eq!((counts, keys), (replica.state.counts(), replica.state.keys()));
                 assert!(done.effects.is_empty());
             }
 
-            for (ordinal, minion) in world.state.accepted() {
+            for (ordinal, minion) in replica.state.accepted() {
                 let name = names.entry(ordinal).or_insert_with(|| minion.to_string());
                 assert_eq!(name, minion.as_str());
             }

@@ -1,4 +1,5 @@
-//! The feature level: it only rises, and what a newer build wrote is not called corrupt.
+//! Tests of the feature level. It only rises, and data from a newer build is not reported as
+//! corrupt.
 
 use crate::entry::{Entry, OF_A_NEWER_BUILD, entries};
 use crate::world::{Bench, World, bootstrap_at, deliver, outcome, parts, record, take};
@@ -10,37 +11,37 @@ use std::sync::mpsc;
 
 #[test]
 fn the_level_rises_and_never_falls() {
-    for bench in Bench::both() {
-        let mut world = World::new(&bench);
-        world.run(bootstrap_at(LEVEL_NOT_BOOTSTRAPPED)).unwrap();
-        assert_eq!(world.state.level(), LEVEL_NOT_BOOTSTRAPPED);
+    for storage in Bench::both() {
+        let mut replica = World::new(&storage);
+        replica.run(bootstrap_at(LEVEL_NOT_BOOTSTRAPPED)).unwrap();
+        assert_eq!(replica.state.level(), LEVEL_NOT_BOOTSTRAPPED);
 
-        world.run(Command::Level { level: LEVEL }).unwrap();
-        world.run(Command::Level { level: LEVEL_NOT_BOOTSTRAPPED }).unwrap();
-        assert_eq!(world.state.level(), LEVEL, "{}: an old proposal comes late", bench.name);
+        replica.run(Command::Level { level: LEVEL }).unwrap();
+        replica.run(Command::Level { level: LEVEL_NOT_BOOTSTRAPPED }).unwrap();
+        assert_eq!(replica.state.level(), LEVEL, "{}: an old proposal comes late", storage.name);
 
-        world.state.flush().unwrap();
-        drop(world);
-        assert_eq!(bench.state().level(), LEVEL, "{}", bench.name);
+        replica.state.flush().unwrap();
+        drop(replica);
+        assert_eq!(storage.state().level(), LEVEL, "{}", storage.name);
     }
 }
 
 #[test]
 fn a_first_master_brings_its_own_level() {
-    let mut world = World::new(&Bench::memory());
-    world.run(bootstrap_at(LEVEL)).unwrap();
-    assert_eq!(world.state.level(), LEVEL);
+    let mut replica = World::new(&Bench::memory());
+    replica.run(bootstrap_at(LEVEL)).unwrap();
+    assert_eq!(replica.state.level(), LEVEL);
 }
 
 #[test]
 fn acceptances_and_returns_of_one_entry_mean_what_two_entries_mean() {
     let [mut apart, mut together] =
-        [Bench::memory(), Bench::memory()].map(|bench| World::new(&bench));
+        [Bench::memory(), Bench::memory()].map(|storage| World::new(&storage));
     let mut jids = Vec::new();
-    for world in [&mut apart, &mut together] {
-        world.run(bootstrap_at(LEVEL_NOT_BOOTSTRAPPED)).unwrap();
-        world.enrol(&["web1", "web2"]);
-        jids.push(world.open(1, &[1, 2]));
+    for replica in [&mut apart, &mut together] {
+        replica.run(bootstrap_at(LEVEL_NOT_BOOTSTRAPPED)).unwrap();
+        replica.enrol(&["web1", "web2"]);
+        jids.push(replica.open(1, &[1, 2]));
     }
 
     assert_eq!(jids[0], jids[1]);
@@ -53,7 +54,7 @@ fn acceptances_and_returns_of_one_entry_mean_what_two_entries_mean() {
     );
     assert_eq!(together.state.progress(&jid).unwrap(), apart.state.progress(&jid).unwrap());
 
-    // An acceptance beside the answer that it led to.
+    // One entry may contain both the acceptance and the return of the same minion.
     together.run(deliver(jid, 1, 1)).unwrap();
     let all = together.state.progress(&jid).unwrap();
     assert!(all.iter().all(|(_, _, progress)| *progress == Progress::Returned), "{all:?}");
@@ -62,24 +63,28 @@ fn acceptances_and_returns_of_one_entry_mean_what_two_entries_mean() {
 
 #[test]
 fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
-    for bench in Bench::both() {
+    for storage in Bench::both() {
         let health = StoreHealth::new();
-        let mut world = World::new(&bench);
-        world.run(bootstrap_at(LEVEL)).unwrap();
-        world.state.flush().unwrap();
-        world.state = {
-            drop(world.state);
-            Tables::open(bench.engine.clone(), &bench.dir("state"), health.clone()).unwrap()
+        let mut replica = World::new(&storage);
+        replica.run(bootstrap_at(LEVEL)).unwrap();
+        replica.state.flush().unwrap();
+        replica.state = {
+            drop(replica.state);
+            Tables::open(storage.engine.clone(), &storage.dir("state"), health.clone()).unwrap()
         };
-        let item = world.item(Command::Level { level: LEVEL + 1 });
-        let refused = world.state.apply(&[item]).unwrap_err();
-        assert!(matches!(refused, StoreError::Newer(_)), "{}: {refused}", bench.name);
 
-        let said = health.newer().unwrap();
-        let expect = format!("feature level {}", LEVEL + 1);
+        // Apply an entry that raises the level beyond that of this build.
+        let item = replica.item(Command::Level { level: LEVEL + 1 });
+        let refused = replica.state.apply(&[item]).unwrap_err();
+        assert!(matches!(refused, StoreError::Newer(_)), "{}: {refused}", storage.name);
+
+        let message = health.newer().unwrap();
+        let expected = format!("feature level {}", LEVEL + 1);
         assert!(
-            said.contains(&expect) && said.contains("log entry 2") && said.contains("Nothing is"),
-            "{said}"
+            message.contains(&expected)
+                && message.contains("log entry 2")
+                && message.contains("Nothing is"),
+            "{message}"
         );
         assert_eq!(
             (health.cause(), health.failure()),
@@ -87,9 +92,9 @@ fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
             "nothing is wrong with the data"
         );
 
-        let tick = world.item(Command::Tick);
+        let tick = replica.item(Command::Tick);
         assert!(
-            matches!(world.state.apply(&[tick]), Err(StoreError::Broken)),
+            matches!(replica.state.apply(&[tick]), Err(StoreError::Broken)),
             "nothing behind it is applied"
         );
     }
@@ -97,20 +102,21 @@ fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
 
 #[test]
 fn a_log_of_a_newer_build_is_refused_by_name() {
-    for bench in Bench::both() {
-        let dir = bench.dir("log");
-        let open = || Log::<Entry>::open(&*bench.engine, &dir, FlushBy::Caller, StoreHealth::new());
+    for storage in Bench::both() {
+        let dir = storage.dir("log");
+        let open =
+            || Log::<Entry>::open(&*storage.engine, &dir, FlushBy::Caller, StoreHealth::new());
         let log = open().unwrap();
         let (sender, durable) = mpsc::channel();
-        let mut kept = entries(1..=3);
-        kept[2].text = OF_A_NEWER_BUILD.into();
-        assert!(Entry::newer(&kept[2].encode()).is_some());
+        let mut written = entries(1..=3);
+        written[2].text = OF_A_NEWER_BUILD.into();
+        assert!(Entry::newer(&written[2].encode()).is_some());
 
-        log.append(kept, Box::new(move |done| sender.send(done).unwrap()));
+        log.append(written, Box::new(move |done| sender.send(done).unwrap()));
         durable.recv().unwrap().unwrap();
         drop(log);
         let Err(StoreError::Newer(newer)) = open().map(drop) else {
-            panic!("{}: it is opened", bench.name)
+            panic!("{}: it is opened", storage.name)
         };
 
         assert!(
@@ -118,7 +124,8 @@ fn a_log_of_a_newer_build_is_refused_by_name() {
             "{newer}"
         );
 
-        let report = saltern_store::check::<Entry>(&*bench.engine, &bench.dir("")).unwrap();
+        // The offline check also reports a newer format, and not corruption.
+        let report = saltern_store::check::<Entry>(&*storage.engine, &storage.dir("")).unwrap();
         assert!(report.is_newer() && report.cause().is_none(), "{report:?}");
         assert!(
             report

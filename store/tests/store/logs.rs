@@ -1,4 +1,4 @@
-//! The log: order, groups, reopening, truncation, purging, corruption.
+//! Tests of the Raft log: ordering, group commit, reopening, truncation, purging and corruption.
 
 use crate::entry::{Entry, entries, entry};
 use crate::world::Bench;
@@ -10,14 +10,15 @@ use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-/// Callbacks that report their number, and where they report it.
+/// Returns a factory of numbered completion callbacks, and a receiver that gets each callback's
+/// number when it is called.
 fn reports() -> (impl Fn(u64) -> Done, Receiver<u64>) {
     let (sender, receiver): (Sender<u64>, _) = channel();
     let make = move |number| -> Done {
         let sender = sender.clone();
         Box::new(move |result| {
             result.unwrap();
-            // The test may have ended without waiting for all of them.
+            // The test may have finished without waiting for every callback.
             sender.send(number).ok();
         })
     };
@@ -28,24 +29,24 @@ fn next(receiver: &Receiver<u64>) -> u64 {
     receiver.recv_timeout(Duration::from_secs(30)).expect("the callback comes")
 }
 
-/// Opens on both engines with both ways of flushing.
+/// Runs `test` on both engines with both ways of flushing.
 fn each(mut test: impl FnMut(&Bench, FlushBy)) {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
-        for bench in Bench::both() {
-            test(&bench, flush);
+        for storage in Bench::both() {
+            test(&storage, flush);
         }
     }
 }
 
-fn open(bench: &Bench, flush: FlushBy) -> Log<Entry> {
-    Log::open(bench.engine.as_ref(), &bench.dir("log"), flush, StoreHealth::new()).unwrap()
+fn open(storage: &Bench, flush: FlushBy) -> Log<Entry> {
+    Log::open(storage.engine.as_ref(), &storage.dir("log"), flush, StoreHealth::new()).unwrap()
 }
 
 #[test]
 fn callbacks_come_in_order_and_what_they_announce_is_there_after_reopening() {
-    each(|bench, flush| {
-        let log = open(bench, flush);
-        let (done, heard) = reports();
+    each(|storage, flush| {
+        let log = open(storage, flush);
+        let (done, completed) = reports();
         for number in 0..100 {
             log.append(vec![entry(number * 2), entry(number * 2 + 1)], done(number));
         }
@@ -55,11 +56,11 @@ fn callbacks_come_in_order_and_what_they_announce_is_there_after_reopening() {
         log.save_vote(b"vote 2".to_vec(), done(101));
         assert_eq!(log.last_index(), Some(199));
         for number in 0..=101 {
-            assert_eq!(next(&heard), number);
+            assert_eq!(next(&completed), number);
         }
 
         drop(log);
-        let log = open(bench, flush);
+        let log = open(storage, flush);
         assert_eq!(log.read(.., None).unwrap(), entries(0..=199));
         assert_eq!(log.last().unwrap(), Some(entry(199)));
         assert_eq!(log.vote(), Some(b"vote 2".to_vec()));
@@ -70,20 +71,20 @@ fn callbacks_come_in_order_and_what_they_announce_is_there_after_reopening() {
 
 #[test]
 fn appends_that_wait_share_one_sync() {
-    let bench = Bench::rocks();
-    let log = open(&bench, FlushBy::Thread);
+    let storage = Bench::rocks();
+    let log = open(&storage, FlushBy::Thread);
 
-    // The first callback holds the thread until everything else is queued.
-    let (hold, held) = channel::<()>();
-    log.append(vec![entry(1)], Box::new(move |_| held.recv().unwrap_or_default()));
-    let (done, heard) = reports();
+    // The first callback blocks the flush thread until all other appends are queued.
+    let (unblock, unblocked) = channel::<()>();
+    log.append(vec![entry(1)], Box::new(move |_| unblocked.recv().unwrap_or_default()));
+    let (done, completed) = reports();
     for index in 2..=500 {
         log.append(vec![entry(index)], done(index));
     }
 
-    hold.send(()).unwrap();
+    unblock.send(()).unwrap();
     for index in 2..=500 {
-        assert_eq!(next(&heard), index);
+        assert_eq!(next(&completed), index);
     }
 
     assert!(log.syncs() <= 3, "{} syncs for 500 appends", log.syncs());
@@ -91,11 +92,11 @@ fn appends_that_wait_share_one_sync() {
 
 #[test]
 fn reads_are_bounded_by_range_and_bytes() {
-    each(|bench, flush| {
-        let log = open(bench, flush);
-        let (done, heard) = reports();
+    each(|storage, flush| {
+        let log = open(storage, flush);
+        let (done, completed) = reports();
         log.append(entries(5..=14), done(0));
-        next(&heard);
+        next(&completed);
 
         let check = |log: &Log<Entry>| {
             assert_eq!(log.read(7..9, None).unwrap(), entries(7..=8));
@@ -109,16 +110,16 @@ fn reads_are_bounded_by_range_and_bytes() {
 
         check(&log);
         drop(log);
-        check(&open(bench, flush));
+        check(&open(storage, flush));
     });
 }
 
 #[test]
 fn an_entry_that_does_not_follow_is_refused() {
     let log = open(&Bench::memory(), FlushBy::Caller);
-    let (done, heard) = reports();
+    let (done, completed) = reports();
     log.append(entries(3..=4), done(0));
-    next(&heard);
+    next(&completed);
     let (sender, refused) = channel();
     log.append(vec![entry(6)], Box::new(move |result| sender.send(result).unwrap()));
     let error = refused.recv().unwrap().unwrap_err().to_string();
@@ -128,56 +129,57 @@ fn an_entry_that_does_not_follow_is_refused() {
 
 #[test]
 fn truncation_removes_the_end_and_other_entries_take_its_place() {
-    each(|bench, flush| {
-        let log = open(bench, flush);
-        let (done, heard) = reports();
+    each(|storage, flush| {
+        let log = open(storage, flush);
+        let (done, completed) = reports();
         log.append(entries(1..=10), done(0));
         log.truncate_after(Some(6), done(1));
         assert_eq!(log.last().unwrap(), Some(entry(6)));
 
         let other = Entry { index: 7, text: "of another term".into() };
         log.append(vec![other.clone()], done(2));
-        (0..=2).for_each(|number| assert_eq!(next(&heard), number));
-        let expect = [entries(1..=6), vec![other]].concat();
-        assert_eq!(log.read(.., None).unwrap(), expect);
+        (0..=2).for_each(|number| assert_eq!(next(&completed), number));
+        let expected = [entries(1..=6), vec![other]].concat();
+        assert_eq!(log.read(.., None).unwrap(), expected);
 
         drop(log);
-        let log = open(bench, flush);
-        assert_eq!(log.read(.., None).unwrap(), expect);
+        let log = open(storage, flush);
+        assert_eq!(log.read(.., None).unwrap(), expected);
 
         log.truncate_after(None, done(3));
-        assert_eq!(next(&heard), 3);
+        assert_eq!(next(&completed), 3);
         assert_eq!(log.last_index(), None);
 
         drop(log);
-        assert_eq!(open(bench, flush).last().unwrap(), None);
+        assert_eq!(open(storage, flush).last().unwrap(), None);
     });
 }
 
 #[test]
 fn a_purged_beginning_stays_away_and_its_position_is_kept() {
-    each(|bench, flush| {
-        let log = open(bench, flush);
-        let (done, heard) = reports();
+    each(|storage, flush| {
+        let log = open(storage, flush);
+        let (done, completed) = reports();
         log.append(entries(1..=10), done(0));
         log.purge(4, b"position 4".to_vec(), done(1));
         log.purge(3, b"position 3".to_vec(), done(2));
-        (0..=2).for_each(|number| assert_eq!(next(&heard), number));
+        (0..=2).for_each(|number| assert_eq!(next(&completed), number));
         assert_eq!(log.read(.., None).unwrap(), entries(5..=10));
 
         drop(log);
-        let log = open(bench, flush);
+        let log = open(storage, flush);
         assert_eq!(log.read(.., None).unwrap(), entries(5..=10));
         assert_eq!(log.purged().unwrap().position, b"position 4");
 
-        // Beyond the end, as after a snapshot was installed: the log goes on behind it.
+        // Purge beyond the last entry, as after installing a snapshot. The log continues after that
+        // index.
         log.purge(20, b"position 20".to_vec(), done(3));
         assert_eq!(log.last_index(), None);
 
         log.append(entries(21..=22), done(4));
-        (3..=4).for_each(|number| assert_eq!(next(&heard), number));
+        (3..=4).for_each(|number| assert_eq!(next(&completed), number));
         drop(log);
-        let log = open(bench, flush);
+        let log = open(storage, flush);
         assert_eq!(log.read(.., None).unwrap(), entries(21..=22));
         assert_eq!(log.purged().unwrap().index, 20);
     });
@@ -185,22 +187,23 @@ fn a_purged_beginning_stays_away_and_its_position_is_kept() {
 
 #[test]
 fn entries_beyond_the_tail_come_from_the_disk() {
-    let bench = Bench::rocks();
-    let log = open(&bench, FlushBy::Thread);
-    let (done, heard) = reports();
+    let storage = Bench::rocks();
+    let log = open(&storage, FlushBy::Thread);
+    let (done, completed) = reports();
     let large = |index| Entry { index, text: "x".repeat(400_000) };
     for index in 1..=60 {
         log.append(vec![large(index)], done(index));
     }
 
-    (1..=60).for_each(|index| assert_eq!(next(&heard), index));
+    (1..=60).for_each(|index| assert_eq!(next(&completed), index));
     let all = log.read(.., None).unwrap();
     assert!(all.iter().map(|entry| entry.index).eq(1..=60), "24 MB, the tail keeps 16");
     assert!(log.read(10..=50, None).unwrap().iter().map(|entry| entry.index).eq(10..=50));
     assert_eq!(log.read(1.., Some(900_000)).unwrap().len(), 2);
 }
 
-/// Changes one stored row of a log that is not open.
+/// Applies `change` to row `number` of `table` in a closed log. If the row becomes empty, it is
+/// deleted.
 fn bend(
     engine: &dyn Engine,
     dir: &Path,
@@ -225,28 +228,32 @@ fn bend(
 
 #[test]
 fn a_flipped_bit_is_found_when_the_log_is_opened() {
-    for bench in Bench::both() {
-        let log = open(&bench, FlushBy::Caller);
-        let (done, _heard) = reports();
+    for storage in Bench::both() {
+        let log = open(&storage, FlushBy::Caller);
+        let (done, _completed) = reports();
         log.append(entries(1..=9), done(0));
         log.save_vote(b"vote".to_vec(), done(1));
         drop(log);
-        let engine = bench.engine.as_ref();
-        let dir = bench.dir("log");
+
+        let engine = storage.engine.as_ref();
+        let dir = storage.dir("log");
         let reopen = || {
             Log::<Entry>::open(engine, &dir, FlushBy::Caller, StoreHealth::new())
                 .err()
                 .map(|error| (error.to_string(), error))
         };
         let flip = |row: &mut Vec<u8>| *row.last_mut().unwrap() ^= 1;
+
+        // A flipped bit in an entry is found. Flipping it back makes the log intact again.
         bend(engine, &dir, Table::Log, 6, flip);
         let (text, error) = reopen().expect("a bent entry");
-        assert!(matches!(error, StoreError::Corrupt { .. }), "{}: {text}", bench.name);
+        assert!(matches!(error, StoreError::Corrupt { .. }), "{}: {text}", storage.name);
         assert!(text.contains("log entry 7"), "{text}");
 
         bend(engine, &dir, Table::Log, 6, flip);
-        assert!(reopen().is_none(), "{}: whole again", bench.name);
+        assert!(reopen().is_none(), "{}: whole again", storage.name);
 
+        // The same holds for each row of metadata.
         for (number, name) in ["generation", "vote"].into_iter().enumerate() {
             bend(engine, &dir, Table::LogMeta, number, flip);
             let (text, _) = reopen().expect(name);
@@ -254,6 +261,7 @@ fn a_flipped_bit_is_found_when_the_log_is_opened() {
             bend(engine, &dir, Table::LogMeta, number, flip);
         }
 
+        // A deleted entry is found as a gap.
         bend(engine, &dir, Table::Log, 4, Vec::clear);
         let (text, _) = reopen().expect("a hole");
         assert!(text.contains("log entry 5"), "{text}");
@@ -265,10 +273,10 @@ fn a_crash_keeps_what_was_acknowledged() {
     let disk = MemoryEngine::new();
     let dir = Path::new("m/log");
     let log = Log::<Entry>::open(&disk, dir, FlushBy::Caller, StoreHealth::new()).unwrap();
-    let (done, heard) = reports();
+    let (done, completed) = reports();
     log.append(entries(1..=3), done(0));
     log.save_vote(b"vote".to_vec(), done(1));
-    assert_eq!((next(&heard), next(&heard)), (0, 1));
+    assert_eq!((next(&completed), next(&completed)), (0, 1));
 
     log.save_committed(b"3".to_vec());
     disk.crash();

@@ -1,9 +1,11 @@
-//! The store's tests, one binary: RocksDB is linked once.
+//! The store's integration tests. They form one binary, so that RocksDB is linked only once.
 //!
-//! `kv` and `snapshots` run over both engines; `scripts` runs every golden script on both and
-//! compares them; `laws` are the properties; `fixtures` holds frozen bytes; `rot` flips bits of a
-//! data directory. After a wanted change: `UPDATE_GOLDENFILES=1 cargo nextest run --workspace
-//! --test store`.
+//! `kv` and `snapshots` run on both engines. `scripts` runs every golden script on both and
+//! compares the results. `laws` has the property tests, `fixtures` checks frozen encodings, and
+//! `rot` flips bits in a data directory.
+//!
+//! After an intended change, update the golden files with `UPDATE_GOLDENFILES=1 cargo nextest run
+//! --workspace --test store`.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on should say where")]
 

@@ -1,5 +1,5 @@
-//! The durable mark: what a log that has lost its end, or is an older copy, looks like when it is
-//! opened.
+//! Tests of the mark: a separate file that records how far the log is durable. With it, opening
+//! detects a log that has lost its end or was replaced by an older copy.
 
 use crate::entry::{Entry, entries, entry};
 use crate::world::Bench;
@@ -10,12 +10,12 @@ use saltern_store::{FlushBy, Log, StoreError, StoreHealth};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 
-/// Opens the log of `dir`.
+/// Opens the log in the data directory `dir`.
 fn open(engine: &dyn Engine, dir: &Path, flush: FlushBy) -> Result<Log<Entry>, StoreError> {
     Log::open(engine, &dir.join("log"), flush, StoreHealth::new())
 }
 
-/// Performs one write and waits for it.
+/// Starts `write` with a completion callback, and waits until the write is durable.
 fn synced(write: impl FnOnce(Done)) {
     let (sender, done) = channel();
     write(Box::new(move |result| sender.send(result).unwrap()));
@@ -36,6 +36,8 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
+/// Asserts that opening the log in `dir` fails as corrupt and is reported to the store's health.
+/// Returns the error message.
 fn refused(engine: &dyn Engine, dir: &Path) -> String {
     let health = StoreHealth::new();
     let opened = Log::<Entry>::open(engine, &dir.join("log"), FlushBy::Caller, health.clone());
@@ -48,22 +50,24 @@ fn refused(engine: &dyn Engine, dir: &Path) -> String {
 #[test]
 fn a_log_that_is_an_older_copy_is_refused() {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
-        let bench = Bench::rocks();
-        let dir = bench.dir("m");
-        let engine = bench.engine.as_ref();
+        let storage = Bench::rocks();
+        let dir = storage.dir("m");
+        let engine = storage.engine.as_ref();
         let log = open(engine, &dir, flush).unwrap();
         append(&log, 1..=5);
         drop(log);
+
+        // Save copies of the log after 5 and after 9 entries, and then restore the older one.
         copy_dir(&dir.join("log"), &dir.join("older"));
         let log = open(engine, &dir, flush).unwrap();
         append(&log, 6..=9);
         drop(log);
         copy_dir(&dir.join("log"), &dir.join("newest"));
         copy_dir(&dir.join("older"), &dir.join("log"));
-        let cause = refused(engine, &dir);
-        assert!(cause.contains("older copy"), "{cause}");
+        let reason = refused(engine, &dir);
+        assert!(reason.contains("older copy"), "{reason}");
 
-        // The newest copy is what the mark was written for.
+        // The newest copy matches the mark.
         copy_dir(&dir.join("newest"), &dir.join("log"));
         assert_eq!(open(engine, &dir, flush).unwrap().read(.., None).unwrap(), entries(1..=9));
 
@@ -90,8 +94,8 @@ fn a_simulated_disk_that_loses_synced_groups_is_refused() {
     disk.put_back(&dir.join("log"), &older);
     assert!(refused(&disk, dir).contains("lost its end"));
 
-    // With an older mark the older log looks whole: a data directory must not be restored from a
-    // copy.
+    // If the mark is restored too, the older log looks intact. This is why a data directory must
+    // never be restored from a copy.
     disk.put_back(&dir.join("mark"), &older);
     assert_eq!(open(&disk, dir, FlushBy::Caller).unwrap().vote(), None);
 }
@@ -110,12 +114,12 @@ fn after_a_power_loss_in_a_burst_the_mark_is_at_most_16_groups_behind() {
     assert!(refused(&lost, dir).contains("lost its end"));
 }
 
-/// A log of the same number of groups that holds another vote, or other entries, than the mark
-/// says.
+/// Checks that a log is refused if it has as many synced writes as the mark records, but a
+/// different vote or different entries.
 #[test]
 fn a_log_of_the_same_generation_must_say_the_same() {
     let dir = Path::new("m");
-    let make = |write: &dyn Fn(&Log<Entry>)| {
+    let disk_after = |write: &dyn Fn(&Log<Entry>)| {
         let disk = MemoryEngine::new();
         let log = open(&disk, dir, FlushBy::Caller).unwrap();
         append(&log, 1..=3);
@@ -128,34 +132,40 @@ fn a_log_of_the_same_generation_must_say_the_same() {
         move |log: &Log<Entry>| synced(|done| log.save_vote(vote.to_vec(), done))
     };
     let other = Entry { index: 4, text: "another".into() };
-    let one = make(&vote(b"one"));
-    for (log, says) in [
-        (make(&vote(b"two")), "vote"),
-        (make(&|log| synced(|done| log.append(vec![other.clone()], done))), "vote"),
-        (make(&|log| synced(|done| log.purge(2, b"2".to_vec(), done))), "vote"),
+
+    // Give each log the mark of a disk whose fourth write was the vote "one".
+    let voted_one = disk_after(&vote(b"one"));
+    for (log, expected) in [
+        (disk_after(&vote(b"two")), "vote"),
+        (disk_after(&|log| synced(|done| log.append(vec![other.clone()], done))), "vote"),
+        (disk_after(&|log| synced(|done| log.purge(2, b"2".to_vec(), done))), "vote"),
     ] {
-        log.put_back(&dir.join("mark"), &one);
-        assert!(refused(&log, dir).contains(says));
+        log.put_back(&dir.join("mark"), &voted_one);
+        assert!(refused(&log, dir).contains(expected));
     }
 
-    let four = make(&|log| append(log, 4..=4));
-    let log = make(&|log| synced(|done| log.append(vec![other.clone()], done)));
-    log.put_back(&dir.join("mark"), &four);
+    // Give a log the mark of a disk with a different fourth entry.
+    let with_entry_four = disk_after(&|log| append(log, 4..=4));
+    let log = disk_after(&|log| synced(|done| log.append(vec![other.clone()], done)));
+    log.put_back(&dir.join("mark"), &with_entry_four);
     assert!(refused(&log, dir).contains("last entry"));
 }
+
+/// A write to the log that calls the given callback once it is durable.
+type LogWrite = dyn Fn(&Log<Entry>, Done);
 
 #[test]
 fn the_mark_follows_truncations_purges_and_what_comes_after_them() {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
-        for bench in Bench::both() {
-            let engine = bench.engine.as_ref();
-            let dir = bench.dir("m");
+        for storage in Bench::both() {
+            let engine = storage.engine.as_ref();
+            let dir = storage.dir("m");
 
-            let steps: [&dyn Fn(&Log<Entry>, Done); 8] = [
+            let steps: [&LogWrite; 8] = [
                 &|log, done| log.append(entries(1..=10), done),
                 &|log, done| log.truncate_after(Some(7), done),
                 &|log, done| {
-                    // Both in one group, as far as the thread takes them together.
+                    // The flush thread may write both truncations in one group.
                     log.truncate_after(Some(6), Box::new(drop));
                     log.truncate_after(Some(4), done);
                 },
@@ -166,6 +176,7 @@ fn the_mark_follows_truncations_purges_and_what_comes_after_them() {
                 &|log, done| log.append(entries(21..=22), done),
             ];
 
+            // Reopen the log before each step, which checks it against the mark.
             for (number, step) in steps.into_iter().enumerate() {
                 let log = open(engine, &dir, flush)
                     .unwrap_or_else(|error| panic!("before step {number}: {error}"));
@@ -176,13 +187,13 @@ fn the_mark_follows_truncations_purges_and_what_comes_after_them() {
                 open(engine, &dir, flush).unwrap().read(.., None).unwrap(),
                 entries(21..=22),
                 "{}",
-                bench.name
+                storage.name
             );
         }
     }
 }
 
-/// Overwrites one byte of a file of the real engine.
+/// Flips the lowest bit of the byte at offset `at` in the file.
 fn flip(path: &PathBuf, at: usize) {
     let mut bytes = std::fs::read(path).unwrap();
     bytes[at] ^= 1;
@@ -191,9 +202,9 @@ fn flip(path: &PathBuf, at: usize) {
 
 #[test]
 fn one_unreadable_slot_is_repaired_and_two_or_none_are_refused() {
-    let bench = Bench::rocks();
-    let engine = bench.engine.as_ref();
-    let dir = bench.dir("m");
+    let storage = Bench::rocks();
+    let engine = storage.engine.as_ref();
+    let dir = storage.dir("m");
     let log = open(engine, &dir, FlushBy::Thread).unwrap();
     append(&log, 1..=5);
     drop(log);
@@ -201,6 +212,8 @@ fn one_unreadable_slot_is_repaired_and_two_or_none_are_refused() {
     let pristine = std::fs::read(&mark).unwrap();
     assert_eq!(pristine.len(), 8192);
 
+    // The mark has two slots of 4096 bytes. Opening repairs a damaged slot, so the other one can be
+    // damaged next.
     for slot in [0, 1] {
         flip(&mark, slot * 4096 + 20);
         drop(open(engine, &dir, FlushBy::Thread).unwrap());

@@ -1,8 +1,9 @@
-//! A data directory on a disk that lies: whichever bit flips, the master refuses, or everything
-//! that was synced is there.
+//! Bit rot tests. Whichever bit of a data directory flips, the master either reports corruption or
+//! still has all synced data.
 //!
-//! By default a few bits of every file are flipped, always the same ones. `SALTERN_ROT_FLIPS=500`
-//! flips that many of each file, `SALTERN_ROT_SEED=7` others; the figures are printed.
+//! By default the same few bits of every file are flipped. `SALTERN_ROT_FLIPS=500` flips that many
+//! bits of each file, and `SALTERN_ROT_SEED=7` selects other bits. The test prints how often each
+//! outcome occurred.
 
 use crate::entry::{Entry, entries, entry};
 use crate::world::{BEGIN, World, bootstrap, outcome, parts, record};
@@ -15,32 +16,34 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-/// Bits flipped in each file by default.
+/// The default number of bits that are flipped in each file.
 const FLIPS: usize = 2;
-/// Longest piece of a snapshot that is read at once.
+/// The maximum number of bytes of a snapshot file that are read at once.
 const PIECE: usize = 1 << 20;
 
-/// A data directory as a master leaves it: its log in tables and in the write-ahead log, its state,
-/// two snapshots.
+/// A master's data directory with its expected contents. It has log entries both in SST files and
+/// in the write-ahead log, the tables, and two snapshots.
 pub struct Data {
     pub dir: tempfile::TempDir,
     pub truth: Truth,
 }
 
-/// What must not change.
+/// Everything that a master reads from its data directory. Corruption must never change these
+/// values unnoticed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Truth {
     pub entries: Vec<Entry>,
     pub vote: Option<Vec<u8>>,
     pub purged: Option<u64>,
     pub digest: [u8; 32],
+    /// The files of the current snapshot, by name.
     pub snapshots: BTreeMap<String, Vec<u8>>,
-    /// Of the next snapshot, by name, with their digests.
+    /// The hashes of the SST files that the next snapshot would contain, by name.
     pub tables: BTreeMap<String, [u8; 32]>,
 }
 
-/// A directory in memory where there is one: what is tested here is not the disk, and it syncs
-/// thousands of times.
+/// Creates a temporary directory, in memory if possible. These tests sync thousands of times, and
+/// do not test the disk itself.
 pub fn temp_dir() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
@@ -49,6 +52,7 @@ pub fn open(dir: &Path) -> Result<Stores<Entry>, StoreError> {
     Stores::open(Arc::new(RocksEngine), dir, FlushBy::Caller)
 }
 
+/// Runs the offline integrity check on the data directory `dir`.
 pub fn verify(dir: &Path) -> CheckReport {
     check::<Entry>(&RocksEngine, dir).unwrap()
 }
@@ -67,19 +71,19 @@ impl Data {
         let Stores { log, state, snapshots, .. } = open(dir.path()).unwrap();
         append(&log, 1..=30);
         log.save_vote(b"the vote of term 3".to_vec(), Box::new(|result| result.unwrap()));
-        let mut world = World { state, next: 1, now: LogicalTime::from_unix_micros(BEGIN) };
-        world.run(bootstrap()).unwrap();
-        world.enrol(&["a", "b"]);
-        let jid = world.open(0, &[1, 2]);
-        snapshots.create(&world.state).unwrap();
-        world.run(record(1, parts(jid, &outcome(&"x".repeat(3000), true)))).unwrap();
-        world.run(record(2, parts(jid, &outcome("two", false)))).unwrap();
-        snapshots.create(&world.state).unwrap();
+        let mut replica = World { state, next: 1, now: LogicalTime::from_unix_micros(BEGIN) };
+        replica.run(bootstrap()).unwrap();
+        replica.enrol(&["a", "b"]);
+        let jid = replica.open(0, &[1, 2]);
+        snapshots.create(&replica.state).unwrap();
+        replica.run(record(1, parts(jid, &outcome(&"x".repeat(3000), true)))).unwrap();
+        replica.run(record(2, parts(jid, &outcome("two", false)))).unwrap();
+        snapshots.create(&replica.state).unwrap();
         log.purge(5, b"position 5".to_vec(), Box::new(|result| result.unwrap()));
-        drop((log, world, snapshots));
+        drop((log, replica, snapshots));
 
-        // What the first opening left in the write-ahead log stands in tables now; what comes next
-        // does not yet.
+        // Reopening moves the write-ahead log into SST files. The entries that are appended last
+        // stay in the write-ahead log.
         let Stores { log, state, .. } = open(dir.path()).unwrap();
         append(&log, 31..=50);
         log.save_committed(b"committed 49".to_vec());
@@ -89,19 +93,22 @@ impl Data {
         let Stores { log, .. } = open(dir.path()).unwrap();
         append(&log, 52..=60);
         drop(log);
-        let read = temp_dir();
-        copy_tree(dir.path(), read.path());
-        let mut truth = Truth::read(open(read.path()).unwrap()).unwrap();
 
-        // The next snapshot's newest table is another one each time: it is made at that moment.
-        let held = contents(&dir.path().join("state/state-1"));
-        truth.tables.retain(|name, digest| held.get(Path::new(name)) == Some(digest));
-        assert!(truth.tables.len() > 5, "{:?}", truth.tables.keys());
-        assert_eq!(truth.entries, entries(6..=60));
-        Self { dir, truth }
+        // Read the expected contents from a copy, because reading them changes the directory.
+        let scratch = temp_dir();
+        copy_tree(dir.path(), scratch.path());
+        let mut expected = Truth::read(open(scratch.path()).unwrap()).unwrap();
+
+        // A snapshot's newest SST file is written at that moment and differs each time, so only
+        // compare files that already exist.
+        let on_disk = contents(&dir.path().join("state/state-1"));
+        expected.tables.retain(|name, digest| on_disk.get(Path::new(name)) == Some(digest));
+        assert!(expected.tables.len() > 5, "{:?}", expected.tables.keys());
+        assert_eq!(expected.entries, entries(6..=60));
+        Self { dir, truth: expected }
     }
 
-    /// A copy of the directory, to be harmed.
+    /// Returns a copy of the directory for a test to corrupt.
     pub fn copy(&self) -> tempfile::TempDir {
         let copy = temp_dir();
         copy_tree(self.dir.path(), copy.path());
@@ -110,7 +117,7 @@ impl Data {
 }
 
 impl Truth {
-    /// Reads everything that a master would serve, vote on or send to another.
+    /// Reads everything that a master would serve, vote on or send to another master.
     pub fn read(stores: Stores<Entry>) -> Result<Self, StoreError> {
         let Stores { log, state, snapshots, .. } = stores;
         let digest = state.digest()?;
@@ -124,11 +131,12 @@ impl Truth {
             }
         }
 
-        // The next snapshot is what another master would get: its tables are those of the state.
+        // Create the snapshot that another master would receive next. It shares its SST files with
+        // the live tables.
         let next = state.applied_index() + 1;
-        let mut world = World { state, next, now: LogicalTime::from_unix_micros(BEGIN) };
-        world.run(Command::Tick).unwrap();
-        let made = snapshots.create(&world.state)?.manifest;
+        let mut replica = World { state, next, now: LogicalTime::from_unix_micros(BEGIN) };
+        replica.run(Command::Tick).unwrap();
+        let made = snapshots.create(&replica.state)?.manifest;
 
         let tables = made.files.into_iter().filter(|file| file.name.ends_with(".sst"));
         let tables = tables.map(|file| (file.name, file.digest)).collect();
@@ -157,7 +165,7 @@ pub fn copy_tree(from: &Path, to: &Path) {
     }
 }
 
-/// Every file below `dir`, by its path within it, with its length.
+/// Returns the relative path and the length of every file below `dir`, sorted by path.
 pub fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
     let mut all = Vec::new();
     let mut dirs = vec![dir.to_path_buf()];
@@ -178,64 +186,76 @@ pub fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
     all
 }
 
+/// Flips bit number `bit` of the byte at offset `at` in the file.
 pub fn flip(path: &Path, at: u64, bit: u8) {
     let mut bytes = std::fs::read(path).unwrap();
     bytes[usize::try_from(at).unwrap()] ^= 1 << bit;
     std::fs::write(path, bytes).unwrap();
 }
 
-/// What became of a directory that was harmed.
+/// The result of opening and reading a corrupted data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
-    /// It is refused when it is opened.
+    /// Opening the directory fails.
     Refused,
-    /// It opens; reading what was harmed is refused.
+    /// The directory opens, but reading the corrupted data fails.
     Caught,
-    /// Everything is there.
+    /// All data is read unchanged.
     Same,
 }
 
-/// Judges a harmed directory: a wrong answer panics.
-pub fn judge(dir: &Path, truth: &Truth, harm: &str) -> Outcome {
+/// Checks, opens and reads the corrupted directory `dir`, and returns the outcome. `damage`
+/// describes the corruption for failure messages.
+///
+/// Panics if data other than `expected` is read without an error, or if the offline check misses
+/// corruption that the master finds.
+pub fn judge(dir: &Path, expected: &Truth, damage: &str) -> Outcome {
     let before = contents(dir);
     let report = verify(dir);
-    assert_eq!(contents(dir), before, "{harm}: the check has changed the directory");
+    assert_eq!(contents(dir), before, "{damage}: the check has changed the directory");
 
     let outcome = match open(dir).map(Truth::read) {
         Ok(Ok(found)) => {
-            // Compacted tables have other names: those that have not been are compared.
-            let tables = found.tables.iter().filter(|(name, _)| truth.tables.contains_key(*name));
-            tables.for_each(|(name, digest)| {
-                assert_eq!(truth.tables[name], *digest, "{harm}: {name} would travel")
-            });
-            let found = Truth { tables: truth.tables.clone(), ..found };
-            assert_eq!(found, *truth, "{harm}: something else is served");
+            // Compaction gives SST files new names, so compare only the files that were not
+            // compacted.
+            for (name, digest) in &found.tables {
+                if let Some(original) = expected.tables.get(name) {
+                    assert_eq!(original, digest, "{damage}: {name} would travel");
+                }
+            }
+            let found = Truth { tables: expected.tables.clone(), ..found };
+            assert_eq!(found, *expected, "{damage}: something else is served");
             Outcome::Same
         }
         Ok(Err(error)) => {
-            assert!(matches!(error, StoreError::Corrupt { .. }), "{harm}: {error}");
+            assert!(matches!(error, StoreError::Corrupt { .. }), "{damage}: {error}");
             Outcome::Caught
         }
         Err(error) => {
-            assert!(matches!(error, StoreError::Corrupt { .. }), "{harm}: {error}");
+            assert!(matches!(error, StoreError::Corrupt { .. }), "{damage}: {error}");
             Outcome::Refused
         }
     };
 
-    // The check may find more: a master does not read an older snapshot, or a row that is never
-    // asked for.
-    assert!(outcome == Outcome::Same || !report.is_sound(), "{harm}: the check finds {report:#?}");
+    // The offline check may find more than the master, which never reads an older snapshot or a row
+    // that nobody requests.
+    assert!(
+        outcome == Outcome::Same || !report.is_sound(),
+        "{damage}: the check finds {report:#?}"
+    );
     outcome
 }
 
+/// Returns the hash of every file below `dir`, by relative path.
 fn contents(dir: &Path) -> BTreeMap<PathBuf, [u8; 32]> {
     let digest = |path: &Path| *blake3::hash(&std::fs::read(dir.join(path)).unwrap()).as_bytes();
     files(dir).into_iter().map(|(path, _)| (path.clone(), digest(&path))).collect()
 }
 
-fn wish(name: &str, otherwise: usize) -> usize {
-    std::env::var(name).map_or(otherwise, |wish| {
-        wish.parse().unwrap_or_else(|_| panic!("{name}={wish} is no number"))
+/// Returns the number in the environment variable `name`, or `default` if it is not set.
+fn wish(name: &str, default: usize) -> usize {
+    std::env::var(name).map_or(default, |value| {
+        value.parse().unwrap_or_else(|_| panic!("{name}={value} is no number"))
     })
 }
 
@@ -246,31 +266,35 @@ fn whichever_bit_flips_nothing_wrong_is_served() {
     let data = Data::new();
     assert!(verify(data.dir.path()).is_sound());
 
-    let mut figures: BTreeMap<(String, Outcome), u32> = BTreeMap::new();
+    let mut outcome_counts: BTreeMap<(String, Outcome), u32> = BTreeMap::new();
     for (file, len) in files(data.dir.path()).into_iter().filter(|(_, len)| *len > 0) {
         for number in 0..flips.min(len) {
-            // By strides over the whole file, at another place of each for every seed.
-            let dice = blake3::hash(format!("{seed} {} {number}", file.display()).as_bytes());
-            let dice = u64::from_be_bytes(*dice.as_bytes().first_chunk().unwrap());
+            // Divide the file into equal strides, and flip one bit in each at a position that
+            // depends on the seed.
+            let random = blake3::hash(format!("{seed} {} {number}", file.display()).as_bytes());
+            let random = u64::from_be_bytes(*random.as_bytes().first_chunk().unwrap());
             let stride = len / flips.min(len);
-            let at = number * stride + dice % stride;
-            let bit = (dice >> 32) as u8 % 8;
-            let harm =
+            let at = number * stride + random % stride;
+            let bit = (random >> 32) as u8 % 8;
+            let damage =
                 format!("seed {seed}, bit {bit} of byte {at} of {} ({len} bytes)", file.display());
+
             let copy = data.copy();
             flip(&copy.path().join(&file), at, bit);
-            let outcome = judge(copy.path(), &data.truth, &harm);
+            let outcome = judge(copy.path(), &data.truth, &damage);
             let dir = file.components().next().unwrap().as_os_str().to_string_lossy().into_owned();
-            *figures.entry((dir, outcome)).or_default() += 1;
+            *outcome_counts.entry((dir, outcome)).or_default() += 1;
         }
     }
 
-    println!("seed {seed}, {flips} flips a file: {figures:?}");
+    println!("seed {seed}, {flips} flips a file: {outcome_counts:?}");
+
+    // At least one flip must have been detected in each part of the data directory.
     for dir in ["log", "state", "snapshots"] {
-        let found = |outcome| figures.get(&(dir.to_owned(), outcome)).copied().unwrap_or(0);
+        let found = |outcome| outcome_counts.get(&(dir.to_owned(), outcome)).copied().unwrap_or(0);
         assert!(
             found(Outcome::Refused) + found(Outcome::Caught) > 0,
-            "no flip in {dir} was noticed: {figures:?}"
+            "no flip in {dir} was noticed: {outcome_counts:?}"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! A data directory on a disk that lies, one kind of harm at a time.
+//! Tests of specific kinds of corruption in a master's data directory, one at a time.
 
 use crate::entry::{Entry, entries};
 use crate::rot::{
@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-/// The one file below `dir` whose name ends with `ending` and whose content has `needle`, and where
-/// it has it.
+/// Finds the first file below `dir` whose name ends with `ending` and that contains `needle`.
+/// Returns its path and the offset of `needle`.
 fn find(dir: &Path, ending: &str, needle: &[u8]) -> (PathBuf, u64) {
     let paths = files(dir).into_iter().map(|(path, _)| dir.join(path));
     let hit = paths.filter(|path| path.to_string_lossy().ends_with(ending)).find_map(|path| {
@@ -26,6 +26,7 @@ fn find(dir: &Path, ending: &str, needle: &[u8]) -> (PathBuf, u64) {
     hit.unwrap_or_else(|| panic!("{needle:?} in no {ending} of {}", dir.display()))
 }
 
+/// Returns the path and length of the largest file below `dir` whose name ends with `ending`.
 fn largest(dir: &Path, ending: &str) -> (PathBuf, u64) {
     let found = files(dir).into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(ending));
     let (path, len) = found
@@ -49,7 +50,7 @@ fn a_bit_of_a_log_entry_in_the_write_ahead_log() {
 fn a_bit_of_a_log_entry_or_vote_in_a_table() {
     let data = Data::new();
 
-    // All of it moves into tables when it is opened.
+    // Opening moves the whole write-ahead log into SST files.
     drop(open(data.dir.path()).unwrap());
     let log = data.dir.path().join("log");
     let tables: Vec<_> = files(&log)
@@ -59,12 +60,12 @@ fn a_bit_of_a_log_entry_or_vote_in_a_table() {
     assert!(tables.len() >= 2, "{tables:?}");
 
     for (table, len) in tables {
-        // A table begins with its rows.
+        // An SST file begins with its rows, so these offsets hit data.
         for at in [2, 10, 20] {
             let copy = data.copy();
             flip(&copy.path().join("log").join(&table), at, 0);
-            let harm = format!("{} at {at} of {len}", table.display());
-            assert_eq!(judge(copy.path(), &data.truth, &harm), Outcome::Refused, "{harm}");
+            let damage = format!("{} at {at} of {len}", table.display());
+            assert_eq!(judge(copy.path(), &data.truth, &damage), Outcome::Refused, "{damage}");
         }
     }
 }
@@ -81,7 +82,9 @@ fn a_bit_of_the_vote_in_the_write_ahead_log() {
     assert!(refused.contains("corrupt"), "{refused}");
 }
 
-/// The engine takes a cut in the last record for a write that was under way. The mark knows better.
+/// Checks truncations of the write-ahead log. RocksDB takes a truncated last record for an
+/// interrupted write, but the mark (the separate record of how far the log is durable) reveals the
+/// loss.
 #[test]
 fn a_write_ahead_log_that_was_cut() {
     let data = Data::new();
@@ -112,10 +115,10 @@ fn a_log_that_is_an_older_copy_of_itself() {
     let Stores { log, .. } = open(data.dir.path()).unwrap();
     append(&log, 61..=61);
     drop(log);
-    let truth = Truth { entries: entries(6..=61), ..data.truth.clone() };
+    let expected = Truth { entries: entries(6..=61), ..data.truth.clone() };
     std::fs::remove_dir_all(data.dir.path().join("log")).unwrap();
     copy_tree(&older.path().join("log"), &data.dir.path().join("log"));
-    assert_eq!(judge(data.dir.path(), &truth, "an older log"), Outcome::Refused);
+    assert_eq!(judge(data.dir.path(), &expected, "an older log"), Outcome::Refused);
 
     let cause = verify(data.dir.path()).cause().expect("a cause");
     assert!(cause.contains("older copy"), "{cause}");
@@ -124,6 +127,7 @@ fn a_log_that_is_an_older_copy_of_itself() {
 #[test]
 fn the_list_of_files_and_its_name() {
     let data = Data::new();
+    // Damage RocksDB's own `CURRENT` and `MANIFEST` files, of the log and of the tables.
     for part in ["log", "state/state-1"] {
         for (name, at) in [("CURRENT", 3), ("MANIFEST", 20)] {
             let copy = data.copy();
@@ -146,7 +150,7 @@ fn the_list_of_files_and_its_name() {
 
     let copy = data.copy();
 
-    // `state-1` has become `state-0`.
+    // Damage the store's own `CURRENT` file, so that `state-1` becomes `state-0`.
     flip(&copy.path().join("state/CURRENT"), 6, 0);
     assert_eq!(judge(copy.path(), &data.truth, "the state's CURRENT"), Outcome::Refused);
     assert!(copy.path().join("state/state-1").exists(), "and nothing was removed");
@@ -157,24 +161,28 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
     let dir = temp_dir();
     let Stores { log, state, snapshots, .. } = open(dir.path()).unwrap();
     append(&log, 1..=20);
-    let mut world =
+    let mut replica =
         World { state, next: 1, now: LogicalTime::from_unix_micros(crate::world::BEGIN) };
-    world.run(bootstrap()).unwrap();
-    world.state.flush().unwrap();
-    drop(world);
+    replica.run(bootstrap()).unwrap();
+    replica.state.flush().unwrap();
+    drop(replica);
+
+    // Save a copy of the tables at entry 1, and then apply entries up to 5.
     let older = temp_dir();
     copy_tree(&dir.path().join("state"), older.path());
     let Stores { state, .. } = {
         drop((log, snapshots));
         open(dir.path()).unwrap()
     };
-    let mut world =
+    let mut replica =
         World { state, next: 2, now: LogicalTime::from_unix_micros(crate::world::BEGIN) };
-    world.enrol(&["a", "b"]);
-    world.state.flush().unwrap();
-    assert_eq!(world.state.applied_index(), 5);
+    replica.enrol(&["a", "b"]);
+    replica.state.flush().unwrap();
+    assert_eq!(replica.state.applied_index(), 5);
 
-    drop(world);
+    drop(replica);
+
+    // Restore the old tables. That is safe while the log still has all later entries.
     let put_back = || {
         std::fs::remove_dir_all(dir.path().join("state")).unwrap();
         copy_tree(older.path(), &dir.path().join("state"));
@@ -182,6 +190,7 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
     put_back();
     assert!(verify(dir.path()).is_sound(), "the log has everything behind it");
 
+    // Once the log is purged up to entry 4, the old tables cannot catch up.
     let Stores { log, state, .. } = open(dir.path()).unwrap();
     assert_eq!(state.applied_index(), 1);
     log.purge(4, b"4".to_vec(), Box::new(|result| result.unwrap()));
@@ -215,6 +224,7 @@ fn a_bit_of_a_snapshot_on_the_disk_is_not_sent() {
     let item = report.items.iter().find(|item| item.name.contains(&current.manifest.id)).unwrap();
     assert_eq!(item.verdict, Verdict::Corrupt, "{item:?}");
 
+    // Repair the file, and corrupt the manifest instead.
     let manifest =
         data.dir.path().join("snapshots").join(format!("{}.manifest", current.manifest.id));
     drop(snapshots);
@@ -223,20 +233,20 @@ fn a_bit_of_a_snapshot_on_the_disk_is_not_sent() {
     assert_eq!(judge(data.dir.path(), &data.truth, "the manifest"), Outcome::Refused);
 }
 
-/// The worst of them: the bit flips in a table of the running state. It must not get a digest and
-/// travel.
+/// Checks the worst case: a bit flips in an SST file of the running tables. The file must not get a
+/// valid hash in a snapshot and be sent to other masters.
 #[test]
 fn a_bit_of_the_state_does_not_get_into_a_snapshot() {
     let data = Data::new();
 
-    // A range of rows that is gone, with its bytes still in a table below: they are checked as
-    // well.
+    // Apply a tick, so that a new snapshot is needed. The bytes of deleted rows that remain in
+    // older SST files are checked too.
     let Stores { state, snapshots, health, .. } = open(data.dir.path()).unwrap();
     let next = state.applied_index() + 1;
-    let mut world =
+    let mut replica =
         World { state, next, now: LogicalTime::from_unix_micros(crate::world::BEGIN + 1) };
-    world.run(Command::Tick).unwrap();
-    world.state.flush().unwrap();
+    replica.run(Command::Tick).unwrap();
+    replica.state.flush().unwrap();
 
     let dir = data.dir.path().join("state/state-1");
     for (table, len) in
@@ -244,29 +254,30 @@ fn a_bit_of_the_state_does_not_get_into_a_snapshot() {
     {
         let path = dir.join(table);
         flip(&path, len / 10, 3);
-        let refused = snapshots.create(&world.state).expect_err(&path.display().to_string());
+        let refused = snapshots.create(&replica.state).expect_err(&path.display().to_string());
         assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
 
         flip(&path, len / 10, 3);
-        world.now = world.now.plus(std::time::Duration::from_secs(1));
+        replica.now = replica.now.plus(std::time::Duration::from_secs(1));
         if health.cause().is_some() {
             break;
         }
     }
 
     assert!(health.cause().is_some());
-    assert!(world.state.apply(&[]).is_err(), "nothing is applied any more");
-    assert!(world.state.jobs(None, 9, false).is_err(), "nothing is served any more");
+    assert!(replica.state.apply(&[]).is_err(), "nothing is applied any more");
+    assert!(replica.state.jobs(None, 9, false).is_err(), "nothing is served any more");
 
     let offered = snapshots.current().unwrap().manifest.applied;
-    assert!(offered < world.state.applied_index(), "the one before it is still the newest");
+    assert!(offered < replica.state.applied_index(), "the one before it is still the newest");
 }
 
 #[test]
 fn a_directory_that_is_open_is_not_checked() {
     const DIR: &str = "SALTERN_TEST_CHECK";
 
-    // The lock belongs to a process: a second one looks.
+    // The lock belongs to a process, so the test runs itself as a child process that attempts the
+    // check.
     if let Some(dir) = std::env::var_os(DIR) {
         let error = check::<Entry>(&RocksEngine, Path::new(&dir)).expect_err("it is open");
         assert!(matches!(error, StoreError::Locked { .. }), "{error}");
@@ -275,17 +286,18 @@ fn a_directory_that_is_open_is_not_checked() {
 
     let data = Data::new();
     let stores = open(data.dir.path()).unwrap();
-    let mut looks = std::process::Command::new(std::env::current_exe().unwrap());
-    looks
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    child
         .args(["--exact", "rot_cases::a_directory_that_is_open_is_not_checked"])
         .env(DIR, data.dir.path());
-    let output = looks.output().unwrap();
+    let output = child.output().unwrap();
     assert!(output.status.success(), "{output:?}");
 
     drop(stores);
     assert!(verify(data.dir.path()).is_sound());
 
-    // And it cannot be opened while it is checked.
+    // Take the lock that keeps a directory from being opened during a check. A directory that does
+    // not exist can be locked too.
     let held = RocksEngine.hold(&data.dir.path().join("log")).unwrap();
     let refused = RocksEngine.hold(&data.dir.path().join("nowhere"));
     assert!(refused.is_ok());
@@ -313,7 +325,8 @@ fn an_empty_directory_is_sound_and_says_so() {
     assert!(check::<Entry>(&*memory, at).unwrap().is_sound());
 }
 
-/// Entries that are no longer in memory are read again when a follower needs them: then it shows.
+/// Checks entries that are no longer cached in memory. They are read from disk when a follower
+/// needs them, and corruption is detected then.
 #[test]
 fn a_bit_of_an_old_log_entry_is_found_when_it_is_read_for_a_follower() {
     const LARGE: usize = 400_000;
@@ -336,7 +349,8 @@ fn a_bit_of_an_old_log_entry_is_found_when_it_is_read_for_a_follower() {
 
     for (table, len) in files(&dir.path().join("log")) {
         if table.to_string_lossy().ends_with(".sst") && len > 100 {
-            // In place: the engine holds the file open, and the block of entry 3 in its cache.
+            // Corrupt the file in place, because the engine has it open. Flip bits throughout,
+            // because the block of entry 3 is cached.
             let path = dir.path().join("log").join(table);
             let file = std::fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
             let mut byte = [0];

@@ -1,8 +1,9 @@
-//! Golden scripts: every command family as a script, on both engines at once. What they print is
-//! compared with each other and with the files in `tests/scripts`.
+//! Golden script tests. Each script runs on both engines at once. The two outputs are compared with
+//! each other and with the files in `tests/scripts`.
 //!
-//! Commands: see [`Stage::perform`]. Every command takes `request=N`; `pass SECONDS` moves the
-//! clock, and `lead SECONDS` does so with the ticks of a leader; jobs and tokens have names.
+//! [`ScriptRunner::run_line`] interprets a script's lines. Every command accepts `request=N` to set
+//! a request id. `pass SECONDS` advances the clock, and `lead SECONDS` does so with one tick per
+//! second, as a leader would. Scripts refer to jobs and tokens by name.
 
 use crate::world::{
     Bench, World, bootstrap, ca, digest, facts, fingerprint, here, id, identity, job, master_list,
@@ -28,28 +29,31 @@ use std::fmt::Write as _;
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
+/// The state of one running script: a replica on each engine, and the names of the jobs.
 struct Stage {
     worlds: [World; 2],
     _benches: [Bench; 2],
     jobs: BTreeMap<String, JobId>,
+    /// The time at which the script began. Times are printed relative to it.
     begin: LogicalTime,
 }
 
 impl Stage {
     fn new() -> Self {
-        let benches = Bench::both();
-        let worlds = [World::new(&benches[0]), World::new(&benches[1])];
-        let begin = worlds[0].now;
-        Self { worlds, _benches: benches, jobs: BTreeMap::new(), begin }
+        let storages = Bench::both();
+        let pair = [World::new(&storages[0]), World::new(&storages[1])];
+        let begin = pair[0].now;
+        Self { worlds: pair, _benches: storages, jobs: BTreeMap::new(), begin }
     }
 
+    /// Applies `command` to both replicas, asserts that they agree, and returns the text to print.
     fn apply(&mut self, request: Option<u8>, command: &Command) -> String {
         let request = request.map(|number| RequestId::from_bytes([number; 16]));
-        let told = self.worlds.each_mut().map(|world| {
-            let item = world.item_as(request, command.clone());
-            world.state.apply(&[item]).unwrap().remove(0)
+        let entries = self.worlds.each_mut().map(|replica| {
+            let item = replica.item_as(request, command.clone());
+            replica.state.apply(&[item]).unwrap().remove(0)
         });
-        let [first, second] = told.map(|entry| self.tell(&entry));
+        let [first, second] = entries.map(|entry| self.tell(&entry));
         assert_eq!(first, second, "memory and rocks differ");
         first
     }
@@ -82,6 +86,7 @@ impl Stage {
         }
     }
 
+    /// Formats `effect` as one line of a script's output.
     fn effect(&self, effect: &Effect) -> String {
         match effect {
             Effect::Key { record, deleted: false } => format!("key {}", key(record)),
@@ -133,6 +138,7 @@ impl Stage {
                 format!("master list {}.{}: {}", listed.generation, listed.version, names.join(" "))
             }
             Effect::Settings { settings } => {
+                // Print only the settings that differ from their defaults.
                 let default =
                     serde_json::to_value(saltern_wire::settings::Settings::default()).unwrap();
                 let mut changed: Map =
@@ -159,21 +165,24 @@ impl Stage {
             .map_or_else(|| format!("#{ordinal}"), |name| name.to_string())
     }
 
+    /// Returns the ordinal of the minion `name`. The form `no.7` gives an ordinal directly.
     fn ordinal(&self, name: &str) -> Fallible<u32> {
         if let Some(number) = name.strip_prefix("no.") {
             return Ok(number.parse()?);
         }
-        let held = self.worlds[0].state.key(&id(name)).and_then(|key| key.ordinal);
-        Ok(held.ok_or_else(|| format!("{name} has no number"))?.0)
+        let ordinal = self.worlds[0].state.key(&id(name)).and_then(|key| key.ordinal);
+        Ok(ordinal.ok_or_else(|| format!("{name} has no number"))?.0)
     }
 
-    /// The jid of a job's name. A name that was never opened gets one that the truth does not hold.
+    /// Returns the jid of the job that the script calls `name`. A name that was never opened gets a
+    /// jid that is not in the tables.
     fn jid(&self, name: &str) -> JobId {
         let unknown = || JobId::mint(LogicalTime::from_unix_micros(1), name.len() as u64);
         self.jobs.get(name).copied().unwrap_or_else(unknown)
     }
 
-    /// Turns a script's line into a command; `None` if it is a question.
+    /// Parses a script line into a command. Returns `None` if `verb` is not a command, and so may
+    /// be a query.
     fn command(
         &mut self,
         verb: &str,
@@ -223,6 +232,7 @@ impl Stage {
                 Command::Job(JobCommand::Accept { accepted: accepted.collect::<Fallible<_>>()? })
             }
             "return" => self.record(args)?,
+            // `mine MINION FUNCTION=VALUE` reports a value. Without a value it deletes one.
             "mine" => {
                 let stamp =
                     args.take_key("stamp").unwrap_or("1.1").split_once('.').ok_or("stamp=I.C")?;
@@ -258,6 +268,7 @@ impl Stage {
                     uses,
                 })
             }
+            // The first master commits to the state secret of the given epoch.
             "draw" => {
                 let epoch = next(args)?.parse()?;
                 let listed =
@@ -290,6 +301,7 @@ impl Stage {
                 let public_key = public_key(name, number);
                 Command::Master(MasterCommand::Rejoin { gone, name: name.into(), public_key })
             }
+            // A new master list of `ID=NAME` pairs. With `forged`, the CA has not signed it.
             "directory" => {
                 let version = args.take_key("version").ok_or("version=N")?.parse()?;
                 let generation = args.take_key("generation").unwrap_or("1").parse()?;
@@ -331,6 +343,8 @@ impl Stage {
         Ok(Some(command))
     }
 
+    /// Parses `open JOB MINION…` into the command that opens a job. The options are `ttl` in
+    /// seconds, `foreign` (for another cluster), and `batch` with `wait` and `failhard`.
     fn open(&mut self, args: &mut ArgumentConsumer<'_>) -> Fallible<Command> {
         let ttl: u64 = args.take_key("ttl").unwrap_or("60").parse()?;
         let foreign = args.take_key("foreign").is_some();
@@ -349,21 +363,23 @@ impl Stage {
         let ordinals =
             rest(args).iter().map(|name| self.ordinal(name)).collect::<Fallible<Vec<_>>>()?;
         let slot = self.jobs.len() as u64 + 1;
-        let whole = if batch_policy.is_some() { WHOLE_MS } else { ttl * 1000 };
-        let mut intent = job(self.worlds[0].now, slot, &ordinals, whole);
-        intent.batched = batch_policy.is_some();
+        let job_ttl_ms = if batch_policy.is_some() { WHOLE_MS } else { ttl * 1000 };
+        let mut new_job = job(self.worlds[0].now, slot, &ordinals, job_ttl_ms);
+        new_job.batched = batch_policy.is_some();
         if foreign {
-            intent.cluster = saltern_wire::ClusterId::from_bytes([8; 16]);
+            new_job.cluster = saltern_wire::ClusterId::from_bytes([8; 16]);
         }
 
-        intent.jid = *self.jobs.entry(name.into()).or_insert(intent.jid);
-        let job = sign(&intent);
+        // A name that is opened again keeps its first jid.
+        new_job.jid = *self.jobs.entry(name.into()).or_insert(new_job.jid);
+        let job = sign(&new_job);
         Ok(Command::Job(match batch_policy {
             None => JobCommand::Open { job },
             Some(batch_policy) => JobCommand::OpenBatch { job, policy: batch_policy },
         }))
     }
 
+    /// Parses `return JOB MINION…` into the command that records the same return for each minion.
     fn record(&mut self, args: &mut ArgumentConsumer<'_>) -> Fallible<Command> {
         let kind = match args.take_key("kind") {
             Some("interrupted") => OutcomeKind::Interrupted,
@@ -379,15 +395,16 @@ impl Stage {
         Ok(Command::Job(JobCommand::Record { returns: returns.collect::<Fallible<_>>()? }))
     }
 
-    /// Answers a question.
+    /// Runs the read-only query `verb` on the first replica, and returns the text to print.
     fn ask(&self, verb: &str, args: &mut ArgumentConsumer<'_>) -> Fallible<String> {
-        let state = &self.worlds[0].state;
+        let tables = &self.worlds[0].state;
         let mut lines: Vec<String> = Vec::new();
         match verb {
-            "keys" => lines.extend(state.keys().iter().chain(&state.denied()?).map(key)),
-            "accepted" => lines
-                .extend(state.accepted().iter().map(|(ordinal, name)| format!("{ordinal} {name}"))),
-            "grains" => lines.push(match state.facts(&id(next(args)?))? {
+            "keys" => lines.extend(tables.keys().iter().chain(&tables.denied()?).map(key)),
+            "accepted" => lines.extend(
+                tables.accepted().iter().map(|(ordinal, name)| format!("{ordinal} {name}")),
+            ),
+            "grains" => lines.push(match tables.facts(&id(next(args)?))? {
                 None => "none".into(),
                 Some(facts) => format!(
                     "incarnation {} since +{}s {}",
@@ -397,25 +414,25 @@ impl Stage {
                 ),
             }),
             "progress" => {
-                let all = state.progress(&self.jid(next(args)?))?;
+                let all = tables.progress(&self.jid(next(args)?))?;
                 lines.extend(
                     all.iter()
                         .map(|(ordinal, name, progress)| format!("{ordinal} {name} {progress:?}")),
                 );
             }
             "returns" => {
-                let all = state.returns(&self.jid(next(args)?))?;
+                let all = tables.returns(&self.jid(next(args)?))?;
                 lines.extend(
                     all.iter().map(|record| format!("{} {}", record.minion, record.outcome.value)),
                 );
             }
             "orphans" => {
-                let all = state.orphans(&self.jid(next(args)?), 10)?;
+                let all = tables.orphans(&self.jid(next(args)?), 10)?;
                 lines
                     .extend(all.iter().map(|part| format!("{} part {:?}", part.minion, part.part)));
             }
             "owed" => {
-                let owed = state.open_jobs_for(Ordinal(self.ordinal(next(args)?)?));
+                let owed = tables.open_jobs_for(Ordinal(self.ordinal(next(args)?)?));
                 lines.extend(owed.iter().map(|owed| {
                     format!(
                         "{} {}",
@@ -424,12 +441,12 @@ impl Stage {
                     )
                 }));
             }
-            "jobs" => lines.extend(state.jobs(None, 99, false)?.iter().map(|job| {
+            "jobs" => lines.extend(tables.jobs(None, 99, false)?.iter().map(|job| {
                 let open = if job.done.is_some() { "done" } else { "open" };
                 format!("{} {open} {}/{}", self.job_name(job.jid), job.returned, job.targeted)
             })),
             "values" => {
-                let all = state.mine(&state.accepted_ordinals(), next(args)?)?;
+                let all = tables.mine(&tables.accepted_ordinals(), next(args)?)?;
                 lines.extend(all.iter().map(|entry| {
                     format!(
                         "{} {} at {}.{}",
@@ -439,13 +456,13 @@ impl Stage {
             }
             "masters" => {
                 lines.extend(
-                    state
+                    tables
                         .masters()?
                         .iter()
                         .map(|master| format!("{} {}", master.master, master.name)),
                 );
             }
-            "due" => lines.push(match state.next_due()? {
+            "due" => lines.push(match tables.next_due()? {
                 Some(due) => format!("+{}s", due.since(self.begin).as_secs()),
                 None => "never".into(),
             }),
@@ -455,20 +472,29 @@ impl Stage {
         Ok(lines.into_iter().fold(String::new(), |out, line| out + &line + "\n"))
     }
 
+    /// Runs one line of a script, and returns the text to print.
     fn perform(&mut self, verb: &str, args: &mut ArgumentConsumer<'_>) -> Fallible<String> {
         if verb == "pass" {
             let seconds = next(args)?.parse()?;
-            self.worlds.iter_mut().for_each(|world| world.pass(seconds));
+            self.worlds.iter_mut().for_each(|replica| replica.pass(seconds));
             return Ok(String::new());
         }
 
         if verb == "lead" {
             let seconds: u64 = next(args)?.parse()?;
-            let ticks = (0..seconds).map(|_| {
-                self.worlds.iter_mut().for_each(|world| world.pass(1));
-                self.apply(None, &Command::Tick)
-            });
-            return Ok(ticks.filter(|told| told != "ok: done\n").collect());
+            let mut output = String::new();
+            for _ in 0..seconds {
+                for replica in &mut self.worlds {
+                    replica.pass(1);
+                }
+
+                // Print only the ticks that had an effect.
+                let printed = self.apply(None, &Command::Tick);
+                if printed != "ok: done\n" {
+                    output.push_str(&printed);
+                }
+            }
+            return Ok(output);
         }
 
         let request = args.take_key("request").map(str::parse).transpose()?;
@@ -507,6 +533,8 @@ fn hash(secret: &str) -> [u8; 32] {
     *blake3::hash(secret.as_bytes()).as_bytes()
 }
 
+/// Formats a key record for a script's output, and marks a key that is not the minion's default
+/// test key.
 fn key(record: &KeyRecord) -> String {
     let number = record.ordinal.map(|ordinal| format!("#{ordinal} ")).unwrap_or_default();
     let print = record.fingerprint().to_string();
@@ -519,20 +547,28 @@ fn key(record: &KeyRecord) -> String {
     format!("{number}{} {:?} {}{own}{by}", record.minion, record.state, &print[..8])
 }
 
-/// One test per family, so that a failing script is named.
+/// Defines one test for each directory of scripts, so that a failure names its family of commands.
 macro_rules! families {
     ($($family:ident),*) => {
         $(#[test]
         fn $family() {
-            let dir = here("scripts").join(stringify!($family));
-            let mut scripts: Vec<_> = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect();
-            scripts.sort();
-            assert!(!scripts.is_empty(), "{} is empty", dir.display());
-            for script in scripts {
-                goldenscript::run(&mut Stage::new(), &script).unwrap_or_else(|error| panic!("{}: {error}", script.display()));
-            }
+            run_scripts_in(stringify!($family));
         })*
     };
+}
+
+/// Runs every script in the directory `tests/scripts/<family>`, in the order of their names.
+fn run_scripts_in(family: &str) {
+    let dir = here("scripts").join(family);
+    let mut scripts: Vec<_> =
+        std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect();
+    scripts.sort();
+    assert!(!scripts.is_empty(), "{} is empty", dir.display());
+
+    for script in scripts {
+        goldenscript::run(&mut Stage::new(), &script)
+            .unwrap_or_else(|error| panic!("{}: {error}", script.display()));
+    }
 }
 
 families!(keys, minions, jobs, batch, returns, mines, masters, settings, ticks);

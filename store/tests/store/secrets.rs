@@ -1,5 +1,5 @@
-//! The state secret's number: who asks for a new one, when it is in force, and what ends with the
-//! old one; and what a removed master may still do.
+//! Tests of rotating the state secret (the key that the masters share), of sharing the CA's key,
+//! and of what a removed master can still do.
 
 use crate::world::{Bench, World, bootstrap_at, identity, job, master_list, public_key, sign};
 use saltern_store::command::{
@@ -20,36 +20,37 @@ fn rotate(epoch: u64) -> Command {
     Command::Secret(SecretCommand::Rotate { epoch, secret_check: vec![7; 60] })
 }
 
-/// Commits to the secret `epoch` in the name of the master `drawer`, with the key of the master
-/// `signer`.
-fn draw_as(world: &World, epoch: u64, drawer: u64, signer: &str) -> Command {
-    let master_list = world.state.master_list().unwrap().peek().unwrap();
+/// Builds the command that commits to a new state secret for `epoch`. It claims to come from the
+/// master id `drawer`, and is signed with the key of the master named `signer`.
+fn draw_as(replica: &World, epoch: u64, drawer: u64, signer: &str) -> Command {
+    let master_list = replica.state.master_list().unwrap().peek().unwrap();
     let drawn =
         DrawnSecret::new(epoch, vec![7; 60], &master_list, MasterId(drawer), &identity(signer, 0));
     Command::Secret(SecretCommand::Draw(drawn))
 }
 
-/// Has alpha draw the secret `epoch`.
-fn draw(world: &mut World, epoch: u64) -> Applied {
-    world.run(draw_as(world, epoch, 1, "alpha"))
+/// Applies master alpha's commitment to a new state secret for `epoch`.
+fn draw(replica: &mut World, epoch: u64) -> Applied {
+    replica.run(draw_as(replica, epoch, 1, "alpha"))
 }
 
 fn want(epoch: u64) -> Command {
     Command::Secret(SecretCommand::Want { epoch })
 }
 
-fn assert_refused(applied: Applied, words: &str) {
+fn assert_refused(applied: Applied, expected: &str) {
     let refused = applied.unwrap_err().to_string();
-    assert!(refused.contains(words), "{refused}");
+    assert!(refused.contains(expected), "{refused}");
 }
 
+/// Returns a test CA key as a single share.
 fn whole_key() -> Share {
     Share::whole(&[5; 32].into())
 }
 
-/// Puts a master list in place that [`whole_key`] has signed.
-fn put_signed_by_key(world: &mut World, version: u64, masters: &[(u64, &str)]) {
-    world
+/// Applies a new master list that is signed with [`whole_key`].
+fn put_signed_by_key(replica: &mut World, version: u64, masters: &[(u64, &str)]) {
+    replica
         .run(Command::Master(MasterCommand::MasterList {
             master_list: signed_by_key(version, masters),
         }))
@@ -61,27 +62,30 @@ fn signed_by_key(version: u64, masters: &[(u64, &str)]) -> Signed<MasterList> {
     Signed::with(&listed, whole_key().sign_alone(&Signed::message(&listed)))
 }
 
-/// Masters alpha and beta, of which alpha holds all of the CA's key, [`whole_key`].
+/// Creates a cluster of the masters alpha and beta, in which alpha holds the entire CA key,
+/// [`whole_key`].
 fn pair_with_key() -> World {
-    let mut world = World::new(&Bench::memory());
-    let mut found = bootstrap_at(LEVEL);
-    if let Command::Master(MasterCommand::Bootstrap { ca, master_list, .. }) = &mut found {
+    let mut replica = World::new(&Bench::memory());
+    let mut bootstrap_command = bootstrap_at(LEVEL);
+    if let Command::Master(MasterCommand::Bootstrap { ca, master_list, .. }) =
+        &mut bootstrap_command
+    {
         *ca = whole_key().public_key();
         *master_list = signed_by_key(1, &[(1, "alpha")]);
     }
 
-    world.run(found).unwrap();
+    replica.run(bootstrap_command).unwrap();
 
-    world
+    replica
         .run(Command::Master(MasterCommand::Token {
             secret_hash: [5; 32],
             ttl_ms: 3_600_000,
             uses: 1,
         }))
         .unwrap();
-    world.run(join("beta")).unwrap();
-    put_signed_by_key(&mut world, 2, &[(1, "alpha"), (2, "beta")]);
-    world
+    replica.run(join("beta")).unwrap();
+    put_signed_by_key(&mut replica, 2, &[(1, "alpha"), (2, "beta")]);
+    replica
 }
 
 fn join(name: &str) -> Command {
@@ -92,7 +96,8 @@ fn join(name: &str) -> Command {
     })
 }
 
-/// Proposes `sharing`, with the commitments of dealers that hold `shares`.
+/// Builds the command that proposes `sharing`, a new split of the CA's key. Its dealers (the
+/// masters that hand out the new shares) currently hold `shares`.
 fn share(sharing: &Sharing, shares: &[Share]) -> Command {
     let Sharing { number, dealers, holders, .. } = sharing.clone();
     let commitments = dealers
@@ -108,56 +113,57 @@ fn sharing(number: u64, dealers: &[u64], holders: &[u64]) -> Sharing {
     Sharing::new(number, ids(dealers), ids(holders))
 }
 
-/// Reports that alpha and beta hold these `shares` of the sharing 2.
+/// Builds the command that reports that alpha and beta now hold `shares` of the CA's key, from
+/// sharing number 2.
 fn shared(shares: &[Share]) -> Command {
     let shares = (1..).map(MasterId).zip(shares.iter().map(Share::public_key)).collect();
     Command::Secret(SecretCommand::Shared { holders: Holders { number: 2, threshold: 2, shares } })
 }
 
-fn put(world: &mut World, version: u64, masters: &[(u64, &str)]) -> Applied {
-    world.run(Command::Master(MasterCommand::MasterList {
+fn put(replica: &mut World, version: u64, masters: &[(u64, &str)]) -> Applied {
+    replica.run(Command::Master(MasterCommand::MasterList {
         master_list: master_list(1, version, masters),
     }))
 }
 
-/// Masters alpha and beta, and a join token with a use left.
-fn pair(bench: &Bench) -> World {
-    let mut world = World::new(bench);
-    world.run(bootstrap_at(LEVEL)).unwrap();
+/// Creates a cluster of the masters alpha and beta, with a join token that has one use left.
+fn pair(storage: &Bench) -> World {
+    let mut replica = World::new(storage);
+    replica.run(bootstrap_at(LEVEL)).unwrap();
     let token = MasterCommand::Token { secret_hash: [5; 32], ttl_ms: 3_600_000, uses: 2 };
-    world.run(Command::Master(token)).unwrap();
+    replica.run(Command::Master(token)).unwrap();
     let public_key = public_key("beta", 0);
     let join = MasterCommand::Join { secret_hash: [5; 32], name: "beta".into(), public_key };
-    world.run(Command::Master(join)).unwrap();
-    put(&mut world, 2, &[(1, "alpha"), (2, "beta")]).unwrap();
-    world
+    replica.run(Command::Master(join)).unwrap();
+    put(&mut replica, 2, &[(1, "alpha"), (2, "beta")]).unwrap();
+    replica
 }
 
 #[test]
 fn a_master_that_leaves_asks_for_a_new_secret_and_tokens_end_with_the_old_one() {
-    for bench in Bench::both() {
-        let mut world = pair(&bench);
-        assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 0 });
-        put(&mut world, 3, &[(1, "alpha")]).unwrap();
-        assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 1 });
-        assert!(world.state.token_ends(&[5; 32]).unwrap().is_some());
-        assert_refused(draw(&mut world, 2), "is not wanted as its successor");
+    for storage in Bench::both() {
+        let mut replica = pair(&storage);
+        assert_eq!(replica.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 0 });
+        put(&mut replica, 3, &[(1, "alpha")]).unwrap();
+        assert_eq!(replica.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 1 });
+        assert!(replica.state.token_ends(&[5; 32]).unwrap().is_some());
+        assert_refused(draw(&mut replica, 2), "is not wanted as its successor");
 
-        draw(&mut world, 1).unwrap();
+        draw(&mut replica, 1).unwrap();
         assert!(
-            matches!(world.run(rotate(2)), Err(CommandError::Conflict(_))),
+            matches!(replica.run(rotate(2)), Err(CommandError::Conflict(_))),
             "one after the other"
         );
-        assert_eq!(world.run(rotate(1)), Ok(Reply::Done));
-        assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 1, wanted: 1 });
-        assert_eq!(world.state.ca().unwrap().secret_check, vec![7; 60]);
+        assert_eq!(replica.run(rotate(1)), Ok(Reply::Done));
+        assert_eq!(replica.state.secrets().unwrap(), Secrets { epoch: 1, wanted: 1 });
+        assert_eq!(replica.state.ca().unwrap().secret_check, vec![7; 60]);
         assert_eq!(
-            world.state.token_ends(&[5; 32]).unwrap(),
+            replica.state.token_ends(&[5; 32]).unwrap(),
             None,
             "its secret could be worked out"
         );
         assert!(
-            matches!(world.run(rotate(1)), Err(CommandError::Conflict(_))),
+            matches!(replica.run(rotate(1)), Err(CommandError::Conflict(_))),
             "of two leaders one wins"
         );
     }
@@ -166,49 +172,50 @@ fn a_master_that_leaves_asks_for_a_new_secret_and_tokens_end_with_the_old_one() 
 #[test]
 fn a_secret_that_was_drawn_before_a_removal_never_comes_into_force() {
     for (drawer, signer) in [(1, "alpha"), (2, "beta")] {
-        let mut world = pair(&Bench::memory());
-        world.run(want(0)).unwrap();
-        world.run(want(0)).unwrap();
-        assert_eq!(world.state.secrets().unwrap().wanted, 1, "asked twice, it is one");
+        let mut replica = pair(&Bench::memory());
+        replica.run(want(0)).unwrap();
+        replica.run(want(0)).unwrap();
+        assert_eq!(replica.state.secrets().unwrap().wanted, 1, "asked twice, it is one");
 
-        let drawn_before = draw_as(&world, 1, drawer, signer);
-        world.run(drawn_before.clone()).unwrap();
+        let drawn_before = draw_as(&replica, 1, drawer, signer);
+        replica.run(drawn_before.clone()).unwrap();
 
-        put(&mut world, 3, &[(1, "alpha")]).unwrap();
+        put(&mut replica, 3, &[(1, "alpha")]).unwrap();
 
-        assert_refused(world.run(rotate(1)), "is not the one that the log has committed to");
+        assert_refused(replica.run(rotate(1)), "is not the one that the log has committed to");
         assert_refused(
-            world.run(drawn_before),
+            replica.run(drawn_before),
             "is not signed by a master of the current master list",
         );
-        assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 2 });
+        assert_eq!(replica.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 2 });
     }
 }
 
-/// Every proposal here claims to come from alpha, as a hostile leader can make it.
+/// Checks proposals from the removed master beta. Each claims to come from alpha, which a hostile
+/// leader can arrange.
 #[test]
 fn a_removed_master_that_still_leads_cannot_choose_the_next_secret() {
-    let mut world = pair(&Bench::memory());
-    put(&mut world, 3, &[(1, "alpha")]).unwrap();
+    let mut replica = pair(&Bench::memory());
+    put(&mut replica, 3, &[(1, "alpha")]).unwrap();
 
-    assert_refused(world.run(rotate(1)), "is not the one that the log has committed to");
+    assert_refused(replica.run(rotate(1)), "is not the one that the log has committed to");
     for claimed_drawer in [1, 2] {
-        let forged = draw_as(&world, 1, claimed_drawer, "beta");
-        assert_refused(world.run(forged), "is not signed by a master of the current master list");
+        let forged = draw_as(&replica, 1, claimed_drawer, "beta");
+        assert_refused(replica.run(forged), "is not signed by a master of the current master list");
     }
 
-    draw(&mut world, 1).unwrap();
+    draw(&mut replica, 1).unwrap();
     let its_own = Command::Secret(SecretCommand::Rotate { epoch: 1, secret_check: vec![8; 60] });
-    assert_refused(world.run(its_own), "is not the one that the log has committed to");
-    assert_eq!(world.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 1 });
+    assert_refused(replica.run(its_own), "is not the one that the log has committed to");
+    assert_eq!(replica.state.secrets().unwrap(), Secrets { epoch: 0, wanted: 1 });
 }
 
 #[test]
 fn a_removed_master_neither_uses_a_join_token_nor_completes_a_join() {
-    let mut world = pair(&Bench::memory());
-    world.run(join("sleeper")).unwrap();
+    let mut replica = pair(&Bench::memory());
+    replica.run(join("sleeper")).unwrap();
 
-    world
+    replica
         .run(Command::Master(MasterCommand::Token {
             secret_hash: [5; 32],
             ttl_ms: 3_600_000,
@@ -216,102 +223,104 @@ fn a_removed_master_neither_uses_a_join_token_nor_completes_a_join() {
         }))
         .unwrap();
 
-    put(&mut world, 3, &[(1, "alpha")]).unwrap();
+    put(&mut replica, 3, &[(1, "alpha")]).unwrap();
 
     for name in ["sleeper", "newcomer"] {
         assert_refused(
-            world.run(join(name)),
+            replica.run(join(name)),
             "the state secret is being changed, which ends every join token",
         );
     }
 
-    assert_eq!(world.state.masters().unwrap().len(), 1);
+    assert_eq!(replica.state.masters().unwrap().len(), 1);
 }
 
 #[test]
 fn a_removed_master_opens_no_job() {
-    let mut world = pair(&Bench::memory());
-    world.enrol(&["web1"]);
+    let mut replica = pair(&Bench::memory());
+    replica.enrol(&["web1"]);
 
-    let open = |world: &mut World, slot: u64| {
-        let now = LogicalTime::from_unix_micros(world.state.time().unix_micros() + 100 * slot);
+    let open = |replica: &mut World, slot: u64| {
+        let now = LogicalTime::from_unix_micros(replica.state.time().unix_micros() + 100 * slot);
         let mut job = job(now, slot, &[1], 60_000);
         job.master = MasterId(2);
-        world.run(Command::Job(JobCommand::Open { job: sign(&job) }))
+        replica.run(Command::Job(JobCommand::Open { job: sign(&job) }))
     };
 
-    assert!(matches!(open(&mut world, 1), Ok(Reply::Opened { .. })));
-    put(&mut world, 3, &[(1, "alpha")]).unwrap();
-    let refused = open(&mut world, 2).unwrap_err().to_string();
+    assert!(matches!(open(&mut replica, 1), Ok(Reply::Opened { .. })));
+    put(&mut replica, 3, &[(1, "alpha")]).unwrap();
+    let refused = open(&mut replica, 2).unwrap_err().to_string();
     assert!(refused.contains("is not one of the cluster"), "{refused}");
 }
 
 #[test]
 fn one_master_is_dealt_the_whole_key_only_after_the_master_list_has_let_the_others_go() {
-    let mut world = pair_with_key();
+    let mut replica = pair_with_key();
     let first = sharing(2, &[1], &[1, 2]);
     let shares = [1, 2].map(|holder| whole_key().part_for(MasterId(1), MasterId(holder), &first));
-    world.run(share(&first, &[whole_key()])).unwrap();
-    world.run(shared(&shares)).unwrap();
+    replica.run(share(&first, &[whole_key()])).unwrap();
+    replica.run(shared(&shares)).unwrap();
 
     let to_beta_alone = share(&sharing(3, &[1, 2], &[2]), &shares);
-    assert_refused(world.run(to_beta_alone.clone()), "remove or demote masters first");
-    put_signed_by_key(&mut world, 3, &[(2, "beta")]);
-    assert_eq!(world.run(to_beta_alone), Ok(Reply::Done));
+    assert_refused(replica.run(to_beta_alone.clone()), "remove or demote masters first");
+    put_signed_by_key(&mut replica, 3, &[(2, "beta")]);
+    assert_eq!(replica.run(to_beta_alone), Ok(Reply::Done));
 }
 
 #[test]
 fn a_sharing_is_bound_to_the_commitments_of_its_dealers() {
-    let mut world = pair_with_key();
+    let mut replica = pair_with_key();
     let next = sharing(2, &[1], &[1, 2]);
     for wrong_shares in [vec![], vec![Share::whole(&[6; 32].into())]] {
         assert_refused(
-            world.run(share(&next, &wrong_shares)),
+            replica.run(share(&next, &wrong_shares)),
             "has no commitment that fits the share of the dealer",
         );
     }
 
     assert_refused(
-        world.run(share(&sharing(7, &[1], &[1, 2]), &[whole_key()])),
+        replica.run(share(&sharing(7, &[1], &[1, 2]), &[whole_key()])),
         "the next sharing of the CA's key has the number",
     );
-    world.run(share(&next, &[whole_key()])).unwrap();
+    replica.run(share(&next, &[whole_key()])).unwrap();
 
-    // These are two points of a constant polynomial: they make up the key, but were never dealt.
+    // These two shares lie on a constant polynomial. They combine to the key, but they are not the
+    // shares that were dealt.
     assert!(matches!(
-        world.run(shared(&[whole_key(), whole_key()])),
+        replica.run(shared(&[whole_key(), whole_key()])),
         Err(CommandError::Invalid(_))
     ));
 }
 
 #[test]
 fn one_report_of_wrong_dealing_is_kept_for_each_holder() {
-    let mut world = pair_with_key();
+    let mut replica = pair_with_key();
     let report =
         |dealer, witness| Accusation { dealer: MasterId(dealer), witness: MasterId(witness) };
-    let mut accuse = |accusation| world.run(Command::Secret(SecretCommand::Accuse(accusation)));
+    let mut accuse = |accusation| replica.run(Command::Secret(SecretCommand::Accuse(accusation)));
 
     assert_refused(accuse(report(2, 1)), "holds no share of the CA's key, so it has not dealt");
     accuse(report(1, 2)).unwrap();
     accuse(report(1, 2)).unwrap();
 
-    assert_eq!(world.state.ca_custody().unwrap().unwrap().accusations, [report(1, 2)]);
+    assert_eq!(replica.state.ca_custody().unwrap().unwrap().accusations, [report(1, 2)]);
 }
 
 #[test]
 fn no_master_list_is_planned_by_which_one_master_passes_for_another() {
-    let mut world = pair(&Bench::memory());
+    let mut replica = pair(&Bench::memory());
     let honest = master_list(1, 3, &[(1, "alpha"), (2, "beta")]).peek().unwrap();
-    let mut check = |forge: fn(&mut MasterList), words: &str| {
+    let mut check = |forge: fn(&mut MasterList), expected: &str| {
         let mut master_list = honest.clone();
         forge(&mut master_list);
-        let refused = world
+        let refused = replica
             .run(Command::Master(MasterCommand::Plan { master_list }))
             .unwrap_err()
             .to_string();
-        assert!(refused.contains(words), "{refused}");
+        assert!(refused.contains(expected), "{refused}");
     };
 
+    // Each forged change to the honest list is refused, and the honest list is accepted.
     check(
         |next| next.masters[0].public_key = public_key("beta", 1),
         "joined with another key or name",
@@ -332,7 +341,7 @@ fn no_master_list_is_planned_by_which_one_master_passes_for_another() {
         "names former masters",
     );
     assert_eq!(
-        world.run(Command::Master(MasterCommand::Plan { master_list: honest })),
+        replica.run(Command::Master(MasterCommand::Plan { master_list: honest })),
         Ok(Reply::Done)
     );
 }
@@ -353,21 +362,23 @@ fn a_value_sealed_under_a_former_state_secret_is_refused_and_a_new_value_keeps_i
     };
 
     let readers = Readers { minions: vec!["db-*".into()], ..Readers::default() };
-    for bench in Bench::both() {
-        let mut world = pair(&bench);
-        assert!(matches!(world.run(set(None, Some(&readers))), Err(CommandError::NotFound(_))));
-        world.run(set(Some(0), Some(&readers))).unwrap();
-        world.run(want(0)).unwrap();
-        draw(&mut world, 1).unwrap();
-        world.run(rotate(1)).unwrap();
-        assert!(matches!(world.run(set(Some(0), None)), Err(CommandError::Conflict(_))));
+    for storage in Bench::both() {
+        let mut replica = pair(&storage);
+        assert!(matches!(replica.run(set(None, Some(&readers))), Err(CommandError::NotFound(_))));
+        replica.run(set(Some(0), Some(&readers))).unwrap();
 
-        world.run(set(Some(1), None)).unwrap();
-        let held = world.state.sealed_secret("db").unwrap().unwrap();
-        assert_eq!((held.value.epoch, &held.record.readers), (1, &readers));
+        // After a rotation, a value that is encrypted under epoch 0 is refused.
+        replica.run(want(0)).unwrap();
+        draw(&mut replica, 1).unwrap();
+        replica.run(rotate(1)).unwrap();
+        assert!(matches!(replica.run(set(Some(0), None)), Err(CommandError::Conflict(_))));
+
+        replica.run(set(Some(1), None)).unwrap();
+        let stored = replica.state.sealed_secret("db").unwrap().unwrap();
+        assert_eq!((stored.value.epoch, &stored.record.readers), (1, &readers));
 
         let delete = || Command::Pillar(PillarCommand::DeleteSecret { name: "db".into() });
-        assert_eq!(world.run(delete()), Ok(Reply::Done));
-        assert!(matches!(world.run(delete()), Err(CommandError::NotFound(_))));
+        assert_eq!(replica.run(delete()), Ok(Reply::Done));
+        assert!(matches!(replica.run(delete()), Err(CommandError::NotFound(_))));
     }
 }

@@ -1,5 +1,5 @@
-//! Snapshots: made, streamed, interrupted, resumed, installed; and what a crash in the middle
-//! leaves.
+//! Tests of creating, streaming, resuming and installing snapshots, and of what an interruption
+//! leaves behind.
 
 use crate::world::{Bench, World, current, digest, outcome, parts, record};
 use saltern_store::command::Command;
@@ -10,23 +10,24 @@ use saltern_wire::LogicalTime;
 use std::path::Path;
 use std::sync::Arc;
 
-fn snapshots(bench: &Bench) -> Snapshots {
-    Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new()).unwrap()
+fn snapshots(storage: &Bench) -> Snapshots {
+    Snapshots::open(storage.engine.clone(), &storage.dir("snapshots"), StoreHealth::new()).unwrap()
 }
 
-/// A state with some content, the number of which shows in its digest.
-fn filled(bench: &Bench, jobs: u64) -> World {
-    let mut world = World::new(bench);
-    world.enrol(&["a", "b"]);
+/// Creates a replica with two minions and `jobs` open jobs, each with one large return.
+fn filled(storage: &Bench, jobs: u64) -> World {
+    let mut replica = World::new(storage);
+    replica.enrol(&["a", "b"]);
     for _ in 0..jobs {
-        world.pass(1);
-        let jid = world.open(0, &[1, 2]);
-        world.run(record(1, parts(jid, &outcome(&"x".repeat(5000), true)))).unwrap();
+        replica.pass(1);
+        let jid = replica.open(0, &[1, 2]);
+        replica.run(record(1, parts(jid, &outcome(&"x".repeat(5000), true)))).unwrap();
     }
-    world
+    replica
 }
 
-/// Sends up to `chunks` pieces of what is missing; whether all of it has been sent then.
+/// Transfers up to `chunks` missing chunks of at most `len` bytes each. Returns whether the
+/// receiver then has all data.
 fn stream(from: &Snapshots, to: &Receiving, len: usize, chunks: usize) -> bool {
     for _ in 0..chunks {
         let Some(piece) = to.missing().unwrap().into_iter().next() else { return true };
@@ -36,7 +37,7 @@ fn stream(from: &Snapshots, to: &Receiving, len: usize, chunks: usize) -> bool {
     to.missing().unwrap().is_empty()
 }
 
-/// Bytes that have come.
+/// Returns the number of bytes of the snapshot that have been received so far.
 fn here(receiving: &Receiving) -> u64 {
     receiving.manifest().bytes()
         - receiving.missing().unwrap().iter().map(|piece| piece.len).sum::<u64>()
@@ -45,49 +46,54 @@ fn here(receiving: &Receiving) -> u64 {
 #[test]
 fn a_snapshot_is_streamed_with_an_interruption_and_installed() {
     for (source, target) in [(Bench::memory(), Bench::memory()), (Bench::rocks(), Bench::rocks())] {
-        let mut from = filled(&source, 40);
+        let mut sender = filled(&source, 40);
         let sending = snapshots(&source);
-        let made = sending.create(&from.state).unwrap();
-        assert_eq!(made.manifest.applied, from.state.applied_index());
-        assert_eq!(made.manifest.position, from.state.position());
-        assert_eq!(sending.create(&from.state).unwrap(), made, "nothing was applied in between");
+        let snapshot = sending.create(&sender.state).unwrap();
+        assert_eq!(snapshot.manifest.applied, sender.state.applied_index());
+        assert_eq!(snapshot.manifest.position, sender.state.position());
+        assert_eq!(
+            sending.create(&sender.state).unwrap(),
+            snapshot,
+            "nothing was applied in between"
+        );
 
-        let frozen = digest(&from.state);
-        from.run(Command::Tick).unwrap();
+        let snapshot_digest = digest(&sender.state);
+        sender.run(Command::Tick).unwrap();
 
-        let mut to = filled(&target, 3);
+        let mut receiver = filled(&target, 3);
         let receiving = snapshots(&target);
 
-        // The manifest travels as bytes.
-        let manifest = Manifest::decode(&made.manifest.encode()).unwrap();
+        // Encode and decode the manifest, as the network does, and transfer only a few chunks.
+        let manifest = Manifest::decode(&snapshot.manifest.encode()).unwrap();
         let partial = receiving.receive(manifest.clone()).unwrap();
         assert!(!stream(&sending, &partial, 700, 5), "interrupted");
 
-        let came = here(&partial);
-        assert!(came > 0);
+        let bytes_before = here(&partial);
+        assert!(bytes_before > 0);
         assert!(partial.finish().is_err(), "not whole yet");
 
+        // After a restart the receiver resumes where it stopped.
         drop(receiving);
         let receiving = snapshots(&target);
         let rest = receiving.receive(manifest).unwrap();
-        assert_eq!(here(&rest), came, "{}: what had come before counts", source.name);
+        assert_eq!(here(&rest), bytes_before, "{}: what had come before counts", source.name);
         assert!(stream(&sending, &rest, 100_000, 1000));
 
         let received = rest.finish().unwrap();
         assert_eq!(receiving.current(), Some(received.clone()));
-        receiving.install(&to.state, &received).unwrap();
+        receiving.install(&receiver.state, &received).unwrap();
 
-        assert_eq!(digest(&to.state), frozen, "{}", source.name);
-        assert_eq!(to.state.position(), made.manifest.position);
-        assert_eq!(to.state.counts().open_jobs, 40);
+        assert_eq!(digest(&receiver.state), snapshot_digest, "{}", source.name);
+        assert_eq!(receiver.state.position(), snapshot.manifest.position);
+        assert_eq!(receiver.state.counts().open_jobs, 40);
 
-        // It goes on, and is the same after reopening.
-        to.next = to.state.applied_index() + 1;
-        to.run(Command::Tick).unwrap();
-        let after = digest(&to.state);
-        assert_eq!(after, digest(&from.state), "{}", source.name);
+        // The installed tables apply the next entry like the sender's, and survive reopening.
+        receiver.next = receiver.state.applied_index() + 1;
+        receiver.run(Command::Tick).unwrap();
+        let after = digest(&receiver.state);
+        assert_eq!(after, digest(&sender.state), "{}", source.name);
 
-        drop(to);
+        drop(receiver);
         assert_eq!(digest(&target.state()), after);
         assert_eq!(snapshots(&target).current(), Some(received));
     }
@@ -120,9 +126,9 @@ fn a_file_that_was_changed_on_the_way_is_received_anew() {
 
 #[test]
 fn pieces_must_fit_where_they_are_said_to_belong() {
-    let bench = Bench::memory();
-    let from = filled(&bench, 1);
-    let snapshots = snapshots(&bench);
+    let storage = Bench::memory();
+    let from = filled(&storage, 1);
+    let snapshots = snapshots(&storage);
     let made = snapshots.create(&from.state).unwrap();
     let other = Bench::memory();
     let to =
@@ -142,26 +148,26 @@ fn pieces_must_fit_where_they_are_said_to_belong() {
 
 #[test]
 fn the_snapshot_before_the_current_one_stays_for_slow_receivers_and_older_ones_go() {
-    for bench in Bench::both() {
-        let mut world = filled(&bench, 2);
-        let snapshots = snapshots(&bench);
+    for storage in Bench::both() {
+        let mut replica = filled(&storage, 2);
+        let snapshots = snapshots(&storage);
         let mut ids = Vec::new();
         let mut first = None;
         for _ in 0..3 {
-            let made = snapshots.create(&world.state).unwrap();
+            let made = snapshots.create(&replica.state).unwrap();
             ids.push(made.manifest.id.clone());
             first.get_or_insert(made);
-            world.run(Command::Tick).unwrap();
+            replica.run(Command::Tick).unwrap();
         }
 
-        let names = bench.engine.list(&bench.dir("snapshots")).unwrap();
-        let expect: Vec<_> =
+        let names = storage.engine.list(&storage.dir("snapshots")).unwrap();
+        let expected: Vec<_> =
             ids[1..].iter().flat_map(|id| [id.clone(), format!("{id}.manifest")]).collect();
-        assert_eq!(names, expect, "{}", bench.name);
+        assert_eq!(names, expected, "{}", storage.name);
 
         let first = first.unwrap();
         assert!(matches!(
-            snapshots.install(&world.state, &first),
+            snapshots.install(&replica.state, &first),
             Err(StoreError::Snapshot { .. })
         ));
 
@@ -173,14 +179,14 @@ fn the_snapshot_before_the_current_one_stays_for_slow_receivers_and_older_ones_g
 
 #[test]
 fn a_torn_snapshot_is_not_served() {
-    for bench in Bench::both() {
-        let world = filled(&bench, 2);
-        let made = snapshots(&bench).create(&world.state).unwrap();
+    for storage in Bench::both() {
+        let replica = filled(&storage, 2);
+        let made = snapshots(&storage).create(&replica.state).unwrap();
         let file = made.manifest.files.iter().find(|file| file.len > 0).unwrap();
-        let path = bench.dir("snapshots").join(&made.manifest.id).join(&file.name);
-        bench.engine.remove(&path).unwrap();
+        let path = storage.dir("snapshots").join(&made.manifest.id).join(&file.name);
+        storage.engine.remove(&path).unwrap();
         let refused =
-            Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new())
+            Snapshots::open(storage.engine.clone(), &storage.dir("snapshots"), StoreHealth::new())
                 .err()
                 .unwrap();
         assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
@@ -188,9 +194,10 @@ fn a_torn_snapshot_is_not_served() {
     }
 }
 
-/// On both engines: what the interruptions leave is laid out by hand. All points of interruption:
-/// [`crashes`](crate::crashes). A leader may send a snapshot while this master makes one of its
-/// own: the mix `crashes` met a checkpoint of which a file was gone.
+/// Checks that receiving a snapshot does not delete the files of a checkpoint in progress.
+///
+/// A leader may send a snapshot while this master creates its own. The Jepsen mix `crashes` once
+/// found a checkpoint that had lost a file this way.
 #[test]
 fn beginning_to_receive_leaves_a_checkpoint_under_way_alone() {
     let source = Bench::rocks();
@@ -208,47 +215,49 @@ fn beginning_to_receive_leaves_a_checkpoint_under_way_alone() {
     assert_eq!(target.engine.file_len(&file).unwrap(), None, "what a crash left is cleared away");
 }
 
+/// Checks the leftovers of an interrupted install on both engines, by laying them out by hand.
+/// [`crashes`](crate::crashes) tests every point of interruption.
 #[test]
 fn what_an_interrupted_install_leaves_is_cleared_away() {
-    for bench in Bench::both() {
-        let world = filled(&bench, 2);
-        let before = digest(&world.state);
-        let snapshots = snapshots(&bench);
-        let made = snapshots.create(&world.state).unwrap();
-        drop(world);
+    for storage in Bench::both() {
+        let replica = filled(&storage, 2);
+        let before = digest(&replica.state);
+        let snapshots = snapshots(&storage);
+        let snapshot = snapshots.create(&replica.state).unwrap();
+        drop(replica);
 
-        // Copied, not yet current: the old state stands.
-        let from = bench.dir("snapshots").join(&made.manifest.id);
-        let next = bench.dir("state").join("state-2");
-        bench.engine.clone_dir(&from, &next).unwrap();
-        let state = bench.state();
-        assert_eq!(digest(&state), before, "{}", bench.name);
-        assert_eq!(bench.engine.list(&bench.dir("state")).unwrap(), ["CURRENT", "state-1"]);
-        drop(state);
+        // The snapshot was copied, but `CURRENT` was not switched. The old instance stays live.
+        let from = storage.dir("snapshots").join(&snapshot.manifest.id);
+        let next = storage.dir("state").join("state-2");
+        storage.engine.clone_dir(&from, &next).unwrap();
+        let tables = storage.state();
+        assert_eq!(digest(&tables), before, "{}", storage.name);
+        assert_eq!(storage.engine.list(&storage.dir("state")).unwrap(), ["CURRENT", "state-1"]);
+        drop(tables);
 
-        // Current, the old one not yet removed: the new state stands.
-        bench.engine.clone_dir(&from, &next).unwrap();
-        bench.engine.replace_file(&bench.dir("state").join("CURRENT"), &current(2)).unwrap();
-        let state = bench.state();
-        assert_eq!(digest(&state), before, "{}", bench.name);
-        assert_eq!(bench.engine.list(&bench.dir("state")).unwrap(), ["CURRENT", "state-2"]);
+        // `CURRENT` was switched, but the old instance was not removed. The new instance is live.
+        storage.engine.clone_dir(&from, &next).unwrap();
+        storage.engine.replace_file(&storage.dir("state").join("CURRENT"), &current(2)).unwrap();
+        let tables = storage.state();
+        assert_eq!(digest(&tables), before, "{}", storage.name);
+        assert_eq!(storage.engine.list(&storage.dir("state")).unwrap(), ["CURRENT", "state-2"]);
 
-        // A directory without its manifest, and one being made: neither is a snapshot.
+        // A directory without a manifest and an unfinished one are not snapshots, and are removed.
         for name in ["making", "00000000000000000009-0000000000000000"] {
-            bench.engine.clone_dir(&from, &bench.dir("snapshots").join(name)).unwrap();
+            storage.engine.clone_dir(&from, &storage.dir("snapshots").join(name)).unwrap();
         }
 
         let reopened =
-            Snapshots::open(bench.engine.clone(), &bench.dir("snapshots"), StoreHealth::new())
+            Snapshots::open(storage.engine.clone(), &storage.dir("snapshots"), StoreHealth::new())
                 .unwrap();
-        assert_eq!(reopened.current(), Some(made.clone()));
+        assert_eq!(reopened.current(), Some(snapshot.clone()));
 
-        let names = bench.engine.list(&bench.dir("snapshots")).unwrap();
+        let names = storage.engine.list(&storage.dir("snapshots")).unwrap();
         assert_eq!(
             names,
-            [made.manifest.id.clone(), format!("{}.manifest", made.manifest.id)],
+            [snapshot.manifest.id.clone(), format!("{}.manifest", snapshot.manifest.id)],
             "{}",
-            bench.name
+            storage.name
         );
     }
 }
@@ -261,56 +270,57 @@ fn a_power_cut_after_an_install_leaves_the_installed_state() {
     let made = sending.create(&from.state).unwrap();
     let disk = MemoryEngine::new();
     let engine: Arc<dyn Engine> = Arc::new(disk.clone());
-    let open = || Tables::open(engine.clone(), Path::new("m/state"), StoreHealth::new()).unwrap();
-    let dir =
+    let open_tables =
+        || Tables::open(engine.clone(), Path::new("m/state"), StoreHealth::new()).unwrap();
+    let open_snapshots =
         || Snapshots::open(engine.clone(), Path::new("m/snapshots"), StoreHealth::new()).unwrap();
-    let receiving = dir();
+    let receiving = open_snapshots();
     let half = receiving.receive(made.manifest.clone()).unwrap();
     stream(&sending, &half, 500, 3);
     disk.crash();
 
-    // Unsynced pieces are gone, the reception starts with what is there.
-    let receiving = dir();
+    // Chunks that were not synced are lost, so the transfer resumes from the data that remains.
+    let receiving = open_snapshots();
     let half = receiving.receive(made.manifest.clone()).unwrap();
     assert!(stream(&sending, &half, 5000, 1000));
 
     let received: Snapshot = half.finish().unwrap();
     disk.crash();
-    let receiving = dir();
+    let receiving = open_snapshots();
     assert_eq!(receiving.current(), Some(received.clone()));
 
-    let state = open();
-    assert_eq!(state.time(), LogicalTime::ZERO);
-    receiving.install(&state, &received).unwrap();
+    let tables = open_tables();
+    assert_eq!(tables.time(), LogicalTime::ZERO);
+    receiving.install(&tables, &received).unwrap();
     disk.crash();
-    assert_eq!(digest(&open()), digest(&from.state));
+    assert_eq!(digest(&open_tables()), digest(&from.state));
 }
 
 #[test]
 fn a_snapshot_that_is_being_read_stays_however_many_newer_ones_are_made() {
-    for bench in Bench::both() {
-        let mut world = filled(&bench, 2);
-        let snapshots = snapshots(&bench);
-        let first = snapshots.create(&world.state).unwrap().manifest;
+    for storage in Bench::both() {
+        let mut replica = filled(&storage, 2);
+        let snapshots = snapshots(&storage);
+        let first = snapshots.create(&replica.state).unwrap().manifest;
         let held = snapshots.hold(&first.id);
         for _ in 0..4 {
-            world.run(Command::Tick).unwrap();
-            snapshots.create(&world.state).unwrap();
+            replica.run(Command::Tick).unwrap();
+            snapshots.create(&replica.state).unwrap();
         }
 
         let file = &first.files[0].name;
         assert!(
             snapshots.read_chunk(&first.id, file, 0, 10).is_ok(),
             "{}: a slow receiver goes on",
-            bench.name
+            storage.name
         );
 
         drop(held);
-        world.run(Command::Tick).unwrap();
-        snapshots.create(&world.state).unwrap();
-        assert!(snapshots.read_chunk(&first.id, file, 0, 10).is_err(), "{}", bench.name);
+        replica.run(Command::Tick).unwrap();
+        snapshots.create(&replica.state).unwrap();
+        assert!(snapshots.read_chunk(&first.id, file, 0, 10).is_err(), "{}", storage.name);
         assert_eq!(
-            bench.engine.list(&bench.dir("snapshots")).unwrap().len(),
+            storage.engine.list(&storage.dir("snapshots")).unwrap().len(),
             4,
             "two, and what describes them"
         );
@@ -326,21 +336,24 @@ fn what_came_of_an_older_snapshot_does_not_travel_again() {
     let first = sending.create(&from.state).unwrap().manifest;
     let receiving = snapshots(&target);
     let partial = receiving.receive(first.clone()).unwrap();
+
+    // Receive one SST file of the first snapshot completely, and 1000 bytes of another.
     let mut large: Vec<_> = first.files.iter().filter(|file| file.name.ends_with(".sst")).collect();
     large.sort_by_key(|file| std::cmp::Reverse(file.len));
-    let [whole, half] = [&large[0], &large[1]];
-    let all = sending.read_chunk(&first.id, &whole.name, 0, 1 << 24).unwrap();
-    partial.write_chunk(&whole.name, 0, &all).unwrap();
-    let some = sending.read_chunk(&first.id, &half.name, 0, 1000).unwrap();
-    partial.write_chunk(&half.name, 0, &some).unwrap();
+    let [complete_file, partial_file] = [&large[0], &large[1]];
+    let all = sending.read_chunk(&first.id, &complete_file.name, 0, 1 << 24).unwrap();
+    partial.write_chunk(&complete_file.name, 0, &all).unwrap();
+    let some = sending.read_chunk(&first.id, &partial_file.name, 0, 1000).unwrap();
+    partial.write_chunk(&partial_file.name, 0, &some).unwrap();
     drop(partial);
 
+    // A newer snapshot shares both files, so those bytes count as received.
     from.run(Command::Tick).unwrap();
     let second = sending.create(&from.state).unwrap();
     assert_ne!(second.manifest.id, first.id);
 
     let rest = receiving.receive(second.manifest.clone()).unwrap();
-    assert_eq!(here(&rest), whole.len + 1000, "tables that both have");
+    assert_eq!(here(&rest), complete_file.len + 1000, "tables that both have");
     assert!(stream(&sending, &rest, 100_000, 1000));
 
     let received = rest.finish().unwrap();
@@ -351,12 +364,12 @@ fn what_came_of_an_older_snapshot_does_not_travel_again() {
     let names = target.engine.list(&target.dir("snapshots")).unwrap();
     assert_eq!(names.len(), 2, "nothing is left of the first one: {names:?}");
 
-    // One that came whole counts as well: the next one brings what is new.
+    // A completely received snapshot is reused too, so the next one only transfers new files.
     from.run(Command::Tick).unwrap();
     let third = sending.create(&from.state).unwrap();
     let rest = receiving.receive(third.manifest.clone()).unwrap();
     assert!(
-        here(&rest) >= whole.len + half.len,
+        here(&rest) >= complete_file.len + partial_file.len,
         "{} of {} bytes are here",
         here(&rest),
         third.manifest.bytes()
@@ -369,16 +382,16 @@ fn what_came_of_an_older_snapshot_does_not_travel_again() {
 
 #[test]
 fn a_snapshot_is_made_while_entries_are_applied_and_stands_between_two_calls() {
-    let bench = Bench::rocks();
-    let mut world = filled(&bench, 50);
-    let snapshots = snapshots(&bench);
-    let items: Vec<_> = (0..400).map(|_| world.item(Command::Tick)).collect();
+    let storage = Bench::rocks();
+    let mut replica = filled(&storage, 50);
+    let snapshots = snapshots(&storage);
+    let items: Vec<_> = (0..400).map(|_| replica.item(Command::Tick)).collect();
     let made = std::thread::scope(|scope| {
-        let state = &world.state;
+        let tables = &replica.state;
         let making =
-            scope.spawn(|| (0..4).map(|_| snapshots.create(state).unwrap()).collect::<Vec<_>>());
+            scope.spawn(|| (0..4).map(|_| snapshots.create(tables).unwrap()).collect::<Vec<_>>());
         for pair in items.chunks(2) {
-            state.apply(pair).unwrap();
+            tables.apply(pair).unwrap();
         }
         making.join().unwrap()
     });
@@ -391,8 +404,8 @@ fn a_snapshot_is_made_while_entries_are_applied_and_stands_between_two_calls() {
     }
 }
 
-/// The mix `crashes` met a master that ended because its own snapshot was finished between
-/// receiving the leader's and installing it.
+/// Checks a race that the Jepsen mix `crashes` found. A master exited because it finished its own,
+/// older snapshot after it had received the leader's and before it had installed it.
 #[test]
 fn an_older_snapshot_that_is_finished_later_does_not_take_the_place_of_a_newer_one() {
     let source = Bench::memory();

@@ -1,4 +1,5 @@
-//! The state as a whole: order, durability, rebuilding, time, bounds.
+//! Tests of the tables as a whole: the order of entries, durability, reopening, logical time and
+//! limits.
 
 use crate::world::{
     BEGIN, Bench, World, accept, delete, digest, facts, fingerprint, id, job, mine, outcome, parts,
@@ -14,62 +15,64 @@ use serde_json::json;
 use std::path::Path;
 use std::sync::Arc;
 
-/// A little of everything.
-fn busy(world: &mut World) -> JobId {
-    world.enrol(&["web1", "web2", "web3"]);
-    world.run(submit("web4")).unwrap();
-    world.run(facts("web1", 1, "debian")).unwrap();
-    world.run(mine(1, "net", Some(json!({"ip": "10.0.0.1"})), (1, 1))).unwrap();
-    let jid = world.open(0, &[1, 2, 3]);
-    world.run(take(jid, 1)).unwrap();
-    world.run(take(jid, 2)).unwrap();
-    world.run(record(1, parts(jid, &outcome("true", true)))).unwrap();
+/// Fills the replica with keys, grains, a mine value and a job for three minions, of which only the
+/// first has returned. Returns the job's id.
+fn busy(replica: &mut World) -> JobId {
+    replica.enrol(&["web1", "web2", "web3"]);
+    replica.run(submit("web4")).unwrap();
+    replica.run(facts("web1", 1, "debian")).unwrap();
+    replica.run(mine(1, "net", Some(json!({"ip": "10.0.0.1"})), (1, 1))).unwrap();
+    let jid = replica.open(0, &[1, 2, 3]);
+    replica.run(take(jid, 1)).unwrap();
+    replica.run(take(jid, 2)).unwrap();
+    replica.run(record(1, parts(jid, &outcome("true", true)))).unwrap();
     jid
 }
 
 #[test]
 fn a_reopened_state_is_the_same_and_goes_on() {
-    for bench in Bench::both() {
-        let mut world = World::new(&bench);
-        let jid = busy(&mut world);
-        let members = world.entry(Payload::Membership(b"members".to_vec()));
-        world.state.apply(&[members]).unwrap();
+    for storage in Bench::both() {
+        let mut replica = World::new(&storage);
+        let jid = busy(&mut replica);
+        let members = replica.entry(Payload::Membership(b"members".to_vec()));
+        replica.state.apply(&[members]).unwrap();
         let before =
-            (digest(&world.state), world.state.counts(), world.state.progress(&jid).unwrap());
-        drop(world.state);
-        world.state = bench.state();
+            (digest(&replica.state), replica.state.counts(), replica.state.progress(&jid).unwrap());
+
+        drop(replica.state);
+        replica.state = storage.state();
         let after =
-            (digest(&world.state), world.state.counts(), world.state.progress(&jid).unwrap());
-        assert_eq!(before, after, "{}", bench.name);
-        assert_eq!(world.state.membership(), Some(b"members".to_vec()));
-        assert_eq!(world.state.position(), Some(format!("1.{}", world.next - 1).into_bytes()));
+            (digest(&replica.state), replica.state.counts(), replica.state.progress(&jid).unwrap());
+        assert_eq!(before, after, "{}", storage.name);
+        assert_eq!(replica.state.membership(), Some(b"members".to_vec()));
+        assert_eq!(replica.state.position(), Some(format!("1.{}", replica.next - 1).into_bytes()));
 
-        // Counters and open jobs were rebuilt: the next number is new, the job ends when its last
-        // answer comes.
-        world.enrol(&["web5"]);
-        assert_eq!(world.state.ordinal_of(&id("web5")), Some(Ordinal(4)));
+        // The counters and open jobs were rebuilt: a new minion gets an unused ordinal, and the job
+        // finishes with its last return.
+        replica.enrol(&["web5"]);
+        assert_eq!(replica.state.ordinal_of(&id("web5")), Some(Ordinal(4)));
 
-        world.run(record(2, parts(jid, &outcome("true", true)))).unwrap();
-        let last = world.apply(record(3, parts(jid, &outcome("no", false))));
+        replica.run(record(2, parts(jid, &outcome("true", true)))).unwrap();
+        let last = replica.apply(record(3, parts(jid, &outcome("no", false))));
         assert!(
             last.effects.iter().any(|effect| *effect == Effect::JobDone { jid }),
             "{}",
-            bench.name
+            storage.name
         );
-        assert!(world.state.open_jobs().is_empty());
+        assert!(replica.state.open_jobs().is_empty());
     }
 }
 
 #[test]
 fn entries_come_in_order_and_without_a_gap() {
-    let mut world = World::new(&Bench::memory());
-    world.run(Command::Tick).unwrap();
-    world.next = 5;
-    let gap = world.item(Command::Tick);
-    let refused = world.state.apply(&[gap]).unwrap_err();
+    let mut replica = World::new(&Bench::memory());
+    replica.run(Command::Tick).unwrap();
+    replica.next = 5;
+    let gap = replica.item(Command::Tick);
+    let refused = replica.state.apply(&[gap]).unwrap_err();
     assert!(matches!(refused, StoreError::Order { last: 1, found: 5 }), "{refused}");
 
-    let after = world.state.apply(&[]).unwrap_err();
+    let after = replica.state.apply(&[]).unwrap_err();
     assert!(matches!(after, StoreError::Broken), "a replica that has seen this must stop: {after}");
 }
 
@@ -98,7 +101,9 @@ fn grouping_entries_into_calls_does_not_show() {
         ]
     };
 
-    commands().into_iter().for_each(|command| drop(single.run(command)));
+    for command in commands() {
+        drop(single.run(command));
+    }
     let items: Vec<_> = commands().into_iter().map(|command| grouped.item(command)).collect();
     grouped.state.apply(&items).unwrap();
     assert_eq!(digest(&single.state), digest(&grouped.state));
@@ -109,16 +114,18 @@ fn a_crash_goes_back_to_the_last_flush_and_replaying_leads_to_the_same_state() {
     let disk = MemoryEngine::new();
     let state =
         Tables::open(Arc::new(disk.clone()), Path::new("m/state"), StoreHealth::new()).unwrap();
-    let mut world = World { state, next: 1, now: LogicalTime::from_unix_micros(BEGIN) };
-    world.enrol(&["a", "b"]);
-    world.state.flush().unwrap();
-    let flushed = world.state.applied_index();
+    let mut replica = World { state, next: 1, now: LogicalTime::from_unix_micros(BEGIN) };
+    replica.enrol(&["a", "b"]);
+    replica.state.flush().unwrap();
+    let flushed = replica.state.applied_index();
+
+    // Apply more entries without flushing, and crash.
     let later: Vec<_> = ["c", "d"].iter().flat_map(|name| [submit(name), accept(name)]).collect();
-    let items: Vec<_> = later.into_iter().map(|command| world.item(command)).collect();
-    world.state.apply(&items).unwrap();
-    let before = digest(&world.state);
+    let items: Vec<_> = later.into_iter().map(|command| replica.item(command)).collect();
+    replica.state.apply(&items).unwrap();
+    let before = digest(&replica.state);
     disk.crash();
-    let refused = world.state.apply(&[]).unwrap_err();
+    let refused = replica.state.apply(&[]).unwrap_err();
     assert!(refused.to_string().contains("crashed"), "{refused}");
 
     let state = Tables::open(Arc::new(disk), Path::new("m/state"), StoreHealth::new()).unwrap();
@@ -131,161 +138,169 @@ fn a_crash_goes_back_to_the_last_flush_and_replaying_leads_to_the_same_state() {
 
 #[test]
 fn the_newest_job_of_each_minion_is_found_as_far_as_one_looks() {
-    for bench in Bench::both() {
-        let mut world = World::new(&bench);
-        world.enrol(&["a", "b", "c", "d"]);
-        let old = world.open(0, &[1, 2, 3]);
-        let later = |world: &mut World, minion| {
-            world.pass(1);
-            world.open(0, &[minion])
+    for storage in Bench::both() {
+        let mut replica = World::new(&storage);
+        replica.enrol(&["a", "b", "c", "d"]);
+        let old = replica.open(0, &[1, 2, 3]);
+        let open_later_job = |replica: &mut World, minion| {
+            replica.pass(1);
+            replica.open(0, &[minion])
         };
-        let newer: Vec<JobId> = (0..100).map(|_| later(&mut world, 1)).collect();
-        let newest = later(&mut world, 2);
-        let all = world.state.accepted_ordinals();
-        let found = world.state.newest_jobs_of(&all, 1_000).unwrap();
-        let expect = [(Ordinal(1), newer[99]), (Ordinal(2), newest), (Ordinal(3), old)];
+        let newer: Vec<JobId> = (0..100).map(|_| open_later_job(&mut replica, 1)).collect();
+        let newest = open_later_job(&mut replica, 2);
+
+        let all = replica.state.accepted_ordinals();
+        let found = replica.state.newest_jobs_of(&all, 1_000).unwrap();
+        let expected = [(Ordinal(1), newer[99]), (Ordinal(2), newest), (Ordinal(3), old)];
         assert_eq!(
             found.into_iter().collect::<Vec<_>>(),
-            expect,
+            expected,
             "{}: nothing was for the fourth",
-            bench.name
+            storage.name
         );
 
-        let near: Vec<_> = world.state.newest_jobs_of(&all, 101).unwrap().into_keys().collect();
+        let near: Vec<_> = replica.state.newest_jobs_of(&all, 101).unwrap().into_keys().collect();
         assert_eq!(
             near,
             [Ordinal(1), Ordinal(2)],
             "{}: the oldest job was not looked at",
-            bench.name
+            storage.name
         );
     }
 }
 
 #[test]
 fn time_rises_with_every_proposal_and_no_stamp_turns_it_back() {
-    let mut world = World::new(&Bench::memory());
-    let first = world.apply(Command::Tick).time;
+    let mut replica = World::new(&Bench::memory());
+    let first = replica.apply(Command::Tick).time;
     assert_eq!(first.unix_micros(), BEGIN);
 
-    world.now = LogicalTime::ZERO;
-    assert_eq!(world.apply(Command::Tick).time.unix_micros(), BEGIN + 1);
-    let blank = world.entry(Payload::Blank);
-    assert_eq!(world.state.apply(&[blank]).unwrap()[0].time.unix_micros(), BEGIN + 1);
+    replica.now = LogicalTime::ZERO;
+    assert_eq!(replica.apply(Command::Tick).time.unix_micros(), BEGIN + 1);
+    let blank = replica.entry(Payload::Blank);
+    assert_eq!(replica.state.apply(&[blank]).unwrap()[0].time.unix_micros(), BEGIN + 1);
 
-    world.now = LogicalTime::from_unix_micros(BEGIN + 100);
-    assert_eq!(world.apply(Command::Tick).time.unix_micros(), BEGIN + 100);
-    assert_eq!(world.state.time().unix_micros(), BEGIN + 100);
+    replica.now = LogicalTime::from_unix_micros(BEGIN + 100);
+    assert_eq!(replica.apply(Command::Tick).time.unix_micros(), BEGIN + 100);
+    assert_eq!(replica.state.time().unix_micros(), BEGIN + 100);
 }
 
 #[test]
 fn a_repeated_request_finds_the_first_answer_for_a_day() {
-    let mut world = World::new(&Bench::memory());
-    world.enrol(&["a"]);
+    let mut replica = World::new(&Bench::memory());
+    replica.enrol(&["a"]);
     let request = RequestId::from_bytes([3; 16]);
-    let open = job(world.now, 0, &[1], 1000);
+    let open = job(replica.now, 0, &[1], 1000);
     let command = Command::Job(JobCommand::Open { job: sign(&open) });
-    let again = |world: &mut World| {
-        let item = world.item_as(Some(request), command.clone());
-        world.state.apply(&[item]).unwrap().remove(0)
+    let send_request = |replica: &mut World| {
+        let item = replica.item_as(Some(request), command.clone());
+        replica.state.apply(&[item]).unwrap().remove(0)
     };
-    let first = again(&mut world);
+    let first = send_request(&mut replica);
     assert_eq!(first.applied, Ok(Reply::Opened { jid: open.jid, minions: vec![id("a")] }));
     assert_eq!(first.effects.len(), 1);
 
-    world.pass(24 * 3600 - 1);
-    world.run(Command::Tick).unwrap();
-    let second = again(&mut world);
+    // Just under a day later, the request gets the same reply and has no effects.
+    replica.pass(24 * 3600 - 1);
+    replica.run(Command::Tick).unwrap();
+    let second = send_request(&mut replica);
     assert_eq!((second.applied.clone(), second.effects), (first.applied, Vec::new()));
 
-    let (revision, answer) = world.state.answer_to(request).unwrap().unwrap();
+    let (revision, answer) = replica.state.answer_to(request).unwrap().unwrap();
     assert_eq!((revision, answer), (first.revision, second.applied));
-    world.pass(2);
-    world.run(Command::Tick).unwrap();
-    assert_eq!(world.state.answer_to(request).unwrap(), None);
+
+    // After a day the request id has expired, and the command is applied as a new one.
+    replica.pass(2);
+    replica.run(Command::Tick).unwrap();
+    assert_eq!(replica.state.answer_to(request).unwrap(), None);
     assert!(
-        matches!(again(&mut world).applied, Err(CommandError::Conflict(_))),
+        matches!(send_request(&mut replica).applied, Err(CommandError::Conflict(_))),
         "the job itself is still known"
     );
 }
 
 #[test]
 fn a_long_return_is_put_together_from_its_parts_in_any_order() {
-    for bench in Bench::both() {
-        let mut world = World::new(&bench);
-        world.enrol(&["a", "b"]);
-        let jid = world.open(0, &[1, 2]);
+    for storage in Bench::both() {
+        let mut replica = World::new(&storage);
+        replica.enrol(&["a", "b"]);
+        let jid = replica.open(0, &[1, 2]);
         let long = outcome(&"x".repeat(3 * RETURN_PART_BYTES_MAX), true);
         let mut pieces = parts(jid, &long);
         assert_eq!(pieces.len(), 4);
 
+        // Send all parts but one, out of order and twice each.
         pieces.rotate_left(2);
         let last = pieces.pop().unwrap();
         for piece in pieces.iter().chain(&pieces) {
-            let verdict = world.run(record(1, vec![piece.clone()])).unwrap();
-            assert_eq!(verdict, Reply::Recorded(vec![Recorded::Part]), "{}", bench.name);
+            let verdict = replica.run(record(1, vec![piece.clone()])).unwrap();
+            assert_eq!(verdict, Reply::Recorded(vec![Recorded::Part]), "{}", storage.name);
         }
 
-        assert_eq!(world.state.returns(&jid).unwrap(), []);
-        drop(world.state);
-        world.state = bench.state();
-        let done = world.apply(record(1, vec![last.clone()]));
+        assert_eq!(replica.state.returns(&jid).unwrap(), []);
+
+        // The missing part completes the return, even after the tables were reopened.
+        drop(replica.state);
+        replica.state = storage.state();
+        let done = replica.apply(record(1, vec![last.clone()]));
         assert_eq!(done.applied, Ok(Reply::Recorded(vec![Recorded::Committed])));
         assert_eq!(
-            world.run(record(1, vec![last])).unwrap(),
+            replica.run(record(1, vec![last])).unwrap(),
             Reply::Recorded(vec![Recorded::Duplicate])
         );
-        assert_eq!(world.state.return_of(&jid, Ordinal(1)).unwrap().unwrap().outcome, long);
+        assert_eq!(replica.state.return_of(&jid, Ordinal(1)).unwrap().unwrap().outcome, long);
     }
 }
 
 #[test]
 fn parts_of_two_answers_never_mix() {
-    let mut world = World::new(&Bench::memory());
-    world.enrol(&["a"]);
-    let jid = world.open(0, &[1]);
-    let of = |letter: &str| parts(jid, &outcome(&letter.repeat(2 * RETURN_PART_BYTES_MAX), true));
-    let one = of("1");
-    let two = of("2");
-    world.run(record(1, one[..2].to_vec())).unwrap();
+    let mut replica = World::new(&Bench::memory());
+    replica.enrol(&["a"]);
+    let jid = replica.open(0, &[1]);
+    let parts_of =
+        |letter: &str| parts(jid, &outcome(&letter.repeat(2 * RETURN_PART_BYTES_MAX), true));
+    let one = parts_of("1");
+    let two = parts_of("2");
+    replica.run(record(1, one[..2].to_vec())).unwrap();
 
-    // Another answer begins: what came of the first one goes.
-    world.run(record(1, two[1..].to_vec())).unwrap();
-    world.run(record(1, one[2..].to_vec())).unwrap();
-    assert_eq!(world.state.return_of(&jid, Ordinal(1)).unwrap(), None);
+    // A part of a different return discards the parts that were received before.
+    replica.run(record(1, two[1..].to_vec())).unwrap();
+    replica.run(record(1, one[2..].to_vec())).unwrap();
+    assert_eq!(replica.state.return_of(&jid, Ordinal(1)).unwrap(), None);
 
-    world.run(record(1, two.clone())).unwrap();
-    let held = world.state.return_of(&jid, Ordinal(1)).unwrap().unwrap();
-    assert!(held.outcome.value.as_str().unwrap().bytes().all(|byte| byte == b'2'));
+    replica.run(record(1, two.clone())).unwrap();
+    let stored = replica.state.return_of(&jid, Ordinal(1)).unwrap().unwrap();
+    assert!(stored.outcome.value.as_str().unwrap().bytes().all(|byte| byte == b'2'));
 
-    let verdicts = world.run(record(1, one)).unwrap();
+    let verdicts = replica.run(record(1, one)).unwrap();
     assert_eq!(verdicts, Reply::Recorded(vec![Recorded::Conflict; 3]));
-    assert_eq!(world.state.conflicts_of(&jid, Ordinal(1)).unwrap(), 3);
+    assert_eq!(replica.state.conflicts_of(&jid, Ordinal(1)).unwrap(), 3);
 }
 
 #[test]
 fn pieces_from_before_a_restart_go_with_the_answer_that_wins() {
-    // Whose answers lack pieces is known in memory: a reopened state knows it as well as one that
-    // was never closed.
+    // The set of minions with incomplete returns is kept in memory. Reopened tables must rebuild
+    // it, and so behave like tables that were never closed.
     let run = |reopened: bool| {
-        let bench = Bench::memory();
-        let mut world = World::new(&bench);
-        world.enrol(&["a", "b", "c"]);
-        let jid = world.open(0, &[1, 2, 3]);
+        let storage = Bench::memory();
+        let mut replica = World::new(&storage);
+        replica.enrol(&["a", "b", "c"]);
+        let jid = replica.open(0, &[1, 2, 3]);
         let large = parts(jid, &outcome(&"1".repeat(2 * RETURN_PART_BYTES_MAX), true));
         for ordinal in [1, 3] {
-            world.run(record(ordinal, large[..2].to_vec())).unwrap();
+            replica.run(record(ordinal, large[..2].to_vec())).unwrap();
         }
 
-        world.run(record(2, large.clone())).unwrap();
+        replica.run(record(2, large.clone())).unwrap();
         if reopened {
-            drop(world.state);
-            world.state = bench.state();
+            drop(replica.state);
+            replica.state = storage.state();
         }
 
-        world.run(record(1, parts(jid, &outcome("short", true)))).unwrap();
-        world.run(record(3, large[2..].to_vec())).unwrap();
-        assert!(world.state.open_jobs().is_empty());
-        digest(&world.state)
+        replica.run(record(1, parts(jid, &outcome("short", true)))).unwrap();
+        replica.run(record(3, large[2..].to_vec())).unwrap();
+        assert!(replica.state.open_jobs().is_empty());
+        digest(&replica.state)
     };
 
     assert_eq!(run(true), run(false));
@@ -293,59 +308,71 @@ fn pieces_from_before_a_restart_go_with_the_answer_that_wins() {
 
 #[test]
 fn a_return_that_cannot_be_used_settles_the_minion_with_the_reason() {
-    let mut world = World::new(&Bench::memory());
-    world.enrol(&["a", "b", "c", "d"]);
-    world.run(set("return_bytes_max", json!(100))).unwrap();
-    let jid = world.open(0, &[1, 2, 3, 4]);
+    let mut replica = World::new(&Bench::memory());
+    replica.enrol(&["a", "b", "c", "d"]);
+    replica.run(set("return_bytes_max", json!(100))).unwrap();
+    let jid = replica.open(0, &[1, 2, 3, 4]);
     let good = parts(jid, &outcome("fine", true)).remove(0);
 
-    let bent = ReturnPart { body: b"rubbish".to_vec(), ..good.clone() };
-    let numbered = ReturnPart { part: 3, ..good.clone() };
+    // Three minions each send a different kind of invalid return.
+    let wrong_digest = ReturnPart { body: b"rubbish".to_vec(), ..good.clone() };
+    let wrong_number = ReturnPart { part: 3, ..good.clone() };
     let large = parts(jid, &outcome(&"x".repeat(200), true)).remove(0);
-    for (ordinal, part, reason) in
-        [(1, bent.clone(), "digest"), (2, numbered, "part 3 of 1"), (3, large, "return_bytes_max")]
-    {
-        let verdict = world.run(record(ordinal, vec![part])).unwrap();
+    for (ordinal, part, reason) in [
+        (1, wrong_digest.clone(), "digest"),
+        (2, wrong_number, "part 3 of 1"),
+        (3, large, "return_bytes_max"),
+    ] {
+        let verdict = replica.run(record(ordinal, vec![part])).unwrap();
         assert_eq!(verdict, Reply::Recorded(vec![Recorded::Committed]));
-        let held = world.state.return_of(&jid, Ordinal(ordinal)).unwrap().unwrap();
-        assert!(!held.outcome.success && held.outcome.kind == OutcomeKind::Finished);
-        assert!(held.outcome.value.as_str().unwrap().contains(reason), "{:?}", held.outcome.value);
+        let stored = replica.state.return_of(&jid, Ordinal(ordinal)).unwrap().unwrap();
+        assert!(!stored.outcome.success && stored.outcome.kind == OutcomeKind::Finished);
+        assert!(
+            stored.outcome.value.as_str().unwrap().contains(reason),
+            "{:?}",
+            stored.outcome.value
+        );
     }
 
     assert_eq!(
-        world.run(record(1, vec![bent])).unwrap(),
+        replica.run(record(1, vec![wrong_digest])).unwrap(),
         Reply::Recorded(vec![Recorded::Duplicate])
     );
 
-    world.run(record(4, vec![good])).unwrap();
-    let standing: Vec<_> =
-        world.state.progress(&jid).unwrap().into_iter().map(|(_, _, progress)| progress).collect();
+    replica.run(record(4, vec![good])).unwrap();
+    let all_progress: Vec<_> = replica
+        .state
+        .progress(&jid)
+        .unwrap()
+        .into_iter()
+        .map(|(_, _, progress)| progress)
+        .collect();
     assert_eq!(
-        standing,
+        all_progress,
         [Progress::Failed, Progress::Failed, Progress::Failed, Progress::Returned]
     );
 }
 
 #[test]
 fn expiry_is_bounded_per_tick_and_comes_to_an_end() {
-    let mut world = World::new(&Bench::memory());
-    world.run(set("auto_accept", json!(true))).unwrap();
+    let mut replica = World::new(&Bench::memory());
+    replica.run(set("auto_accept", json!(true))).unwrap();
     let names: Vec<String> = (0..5000).map(|number| format!("m{number}")).collect();
-    let items: Vec<_> = names.iter().map(|name| world.item(submit(name))).collect();
-    world.state.apply(&items).unwrap();
-    let jid = world.open(0, &(1..=5000).collect::<Vec<_>>());
-    world.pass(61);
-    assert!(world.state.next_due().unwrap().unwrap() <= world.now);
+    let items: Vec<_> = names.iter().map(|name| replica.item(submit(name))).collect();
+    replica.state.apply(&items).unwrap();
+    let jid = replica.open(0, &(1..=5000).collect::<Vec<_>>());
+    replica.pass(61);
+    assert!(replica.state.next_due().unwrap().unwrap() <= replica.now);
 
-    let first = world.apply(Command::Tick).effects.len();
+    let first = replica.apply(Command::Tick).effects.len();
     assert_eq!(first, 4096);
-    assert_eq!(world.state.open_jobs(), [jid]);
+    assert_eq!(replica.state.open_jobs(), [jid]);
 
-    let second = world.apply(Command::Tick).effects.len();
+    let second = replica.apply(Command::Tick).effects.len();
     assert_eq!(second, 5000 - 4096 + 1, "the rest, and that the job is done");
-    assert!(world.state.open_jobs().is_empty());
+    assert!(replica.state.open_jobs().is_empty());
     assert!(
-        world
+        replica
             .state
             .progress(&jid)
             .unwrap()
@@ -356,104 +383,114 @@ fn expiry_is_bounded_per_tick_and_comes_to_an_end() {
 
 #[test]
 fn a_purged_job_leaves_nothing_and_its_late_returns_are_orphans() {
-    let mut world = World::new(&Bench::memory());
-    world.enrol(&["a", "b"]);
-    let empty = digest_without_time(&world);
-    let jid = world.open(0, &[1, 2]);
-    world.run(record(1, parts(jid, &outcome("x", true)))).unwrap();
-    world.run(record(2, parts(jid, &outcome("x", true)))).unwrap();
-    assert_eq!(world.state.jobs(None, 10, false).unwrap().len(), 1);
+    let mut replica = World::new(&Bench::memory());
+    replica.enrol(&["a", "b"]);
+    let empty = digest_without_time(&replica);
+    let jid = replica.open(0, &[1, 2]);
+    replica.run(record(1, parts(jid, &outcome("x", true)))).unwrap();
+    replica.run(record(2, parts(jid, &outcome("x", true)))).unwrap();
+    assert_eq!(replica.state.jobs(None, 10, false).unwrap().len(), 1);
 
-    world.pass(25 * 3600 + 1);
-    world.run(Command::Tick).unwrap();
-    assert_eq!(world.state.jobs(None, 10, false).unwrap(), []);
-    assert_eq!(world.state.job(&jid).unwrap(), None);
-    assert_eq!(world.state.returns(&jid).unwrap(), []);
-    assert_eq!(world.state.newest_job(), Some(jid));
-    assert_eq!(digest_without_time(&world), empty);
+    replica.pass(25 * 3600 + 1);
+    replica.run(Command::Tick).unwrap();
+    assert_eq!(replica.state.jobs(None, 10, false).unwrap(), []);
+    assert_eq!(replica.state.job(&jid).unwrap(), None);
+    assert_eq!(replica.state.returns(&jid).unwrap(), []);
+    assert_eq!(replica.state.newest_job(), Some(jid));
+    assert_eq!(digest_without_time(&replica), empty);
 
-    let late = world.run(record(1, parts(jid, &outcome("late", true)))).unwrap();
+    let late = replica.run(record(1, parts(jid, &outcome("late", true)))).unwrap();
     assert_eq!(late, Reply::Recorded(vec![Recorded::Orphan]));
-    assert_eq!(world.state.orphans(&jid, 10).unwrap().len(), 1);
+    assert_eq!(replica.state.orphans(&jid, 10).unwrap().len(), 1);
 
-    world.pass(24 * 3600 + 1);
-    world.run(Command::Tick).unwrap();
-    assert_eq!(world.state.orphans(&jid, 10).unwrap(), []);
-    assert_eq!(world.state.next_due().unwrap(), None);
+    replica.pass(24 * 3600 + 1);
+    replica.run(Command::Tick).unwrap();
+    assert_eq!(replica.state.orphans(&jid, 10).unwrap(), []);
+    assert_eq!(replica.state.next_due().unwrap(), None);
 }
 
-/// What a state holds, apart from where it stands.
-fn digest_without_time(world: &World) -> impl PartialEq + std::fmt::Debug + use<> {
-    let state = &world.state;
-    (state.keys(), state.counts(), state.next_due().unwrap(), state.jobs(None, 10, false).unwrap())
+/// Returns the keys, counts, next expiry and jobs of the replica, which do not depend on its log
+/// position or time.
+fn digest_without_time(replica: &World) -> impl PartialEq + std::fmt::Debug + use<> {
+    let tables = &replica.state;
+    (
+        tables.keys(),
+        tables.counts(),
+        tables.next_due().unwrap(),
+        tables.jobs(None, 10, false).unwrap(),
+    )
 }
 
 #[test]
 fn an_open_job_is_never_purged() {
-    let mut world = World::new(&Bench::memory());
-    world.enrol(&["a"]);
-    let jid = world.open(0, &[1]);
-    world.run(take(jid, 1)).unwrap();
-    world.pass(365 * 24 * 3600);
-    world.run(Command::Tick).unwrap();
-    assert_eq!(world.state.open_jobs(), [jid]);
-    assert!(world.state.job(&jid).unwrap().unwrap().accepted.contains(1));
+    let mut replica = World::new(&Bench::memory());
+    replica.enrol(&["a"]);
+    let jid = replica.open(0, &[1]);
+    replica.run(take(jid, 1)).unwrap();
+    replica.pass(365 * 24 * 3600);
+    replica.run(Command::Tick).unwrap();
+    assert_eq!(replica.state.open_jobs(), [jid]);
+    assert!(replica.state.job(&jid).unwrap().unwrap().accepted.contains(1));
 }
 
 #[test]
 fn names_of_returns_outlive_the_keys() {
-    let mut world = World::new(&Bench::memory());
-    world.enrol(&["a", "b"]);
-    let jid = world.open(0, &[1, 2]);
-    world.run(record(1, parts(jid, &outcome("x", true)))).unwrap();
-    world.run(delete("a")).unwrap();
-    world.run(delete("b")).unwrap();
-    assert_eq!(world.state.returns(&jid).unwrap()[0].minion, id("a"));
+    let mut replica = World::new(&Bench::memory());
+    replica.enrol(&["a", "b"]);
+    let jid = replica.open(0, &[1, 2]);
+    replica.run(record(1, parts(jid, &outcome("x", true)))).unwrap();
+    replica.run(delete("a")).unwrap();
+    replica.run(delete("b")).unwrap();
+    assert_eq!(replica.state.returns(&jid).unwrap()[0].minion, id("a"));
 
-    let standing: Vec<_> = world.state.progress(&jid).unwrap();
+    let progress: Vec<_> = replica.state.progress(&jid).unwrap();
     assert_eq!(
-        standing,
+        progress,
         [(Ordinal(1), id("a"), Progress::Returned), (Ordinal(2), id("b"), Progress::Unreachable)]
     );
-    assert_eq!(world.state.minion_by_ordinal(Ordinal(1)), None);
-    assert_eq!(world.state.name_of(Ordinal(1)), Some(id("a")));
+    assert_eq!(replica.state.minion_by_ordinal(Ordinal(1)), None);
+    assert_eq!(replica.state.name_of(Ordinal(1)), Some(id("a")));
 
-    world.enrol(&["a"]);
-    assert_eq!(world.state.ordinal_of(&id("a")), Some(Ordinal(3)), "a number is never given twice");
+    replica.enrol(&["a"]);
+    assert_eq!(
+        replica.state.ordinal_of(&id("a")),
+        Some(Ordinal(3)),
+        "a number is never given twice"
+    );
 }
 
 #[test]
 fn pages_of_jobs_come_newest_first() {
-    let mut world = World::new(&Bench::memory());
-    world.enrol(&["a", "b"]);
+    let mut replica = World::new(&Bench::memory());
+    replica.enrol(&["a", "b"]);
     let mut jids = Vec::new();
     for _ in 0..10 {
-        world.pass(1);
-        jids.push(world.open(0, &[1, 2]));
+        replica.pass(1);
+        jids.push(replica.open(0, &[1, 2]));
     }
 
     jids.reverse();
     for jid in &jids[3..] {
-        world.run(record(1, parts(*jid, &outcome("x", true)))).unwrap();
-        world.run(record(2, parts(*jid, &outcome("x", true)))).unwrap();
+        replica.run(record(1, parts(*jid, &outcome("x", true)))).unwrap();
+        replica.run(record(2, parts(*jid, &outcome("x", true)))).unwrap();
     }
 
     let names = |page: Vec<saltern_store::view::JobSummary>| {
         page.into_iter().map(|job| job.jid).collect::<Vec<_>>()
     };
-    let first = names(world.state.jobs(None, 4, false).unwrap());
+    let first = names(replica.state.jobs(None, 4, false).unwrap());
     assert_eq!(first, jids[..4]);
-    assert_eq!(names(world.state.jobs(first.last().copied(), 99, false).unwrap()), jids[4..]);
-    assert_eq!(names(world.state.jobs(None, 99, true).unwrap()), jids[..3]);
+    assert_eq!(names(replica.state.jobs(first.last().copied(), 99, false).unwrap()), jids[4..]);
+    assert_eq!(names(replica.state.jobs(None, 99, true).unwrap()), jids[..3]);
 
-    let done = &world.state.jobs(Some(jids[3]), 1, false).unwrap()[0];
+    let done = &replica.state.jobs(Some(jids[3]), 1, false).unwrap()[0];
     assert_eq!((done.targeted, done.returned, done.done.is_some()), (2, 2, true));
 }
 
 #[test]
 fn one_address_leaves_places_for_the_keys_of_others() {
-    let mut world = World::new(&Bench::memory());
-    world.run(set("pending_keys_max", json!(10))).unwrap();
+    let mut replica = World::new(&Bench::memory());
+    replica.run(set("pending_keys_max", json!(10))).unwrap();
 
     let submit = |name: &str, source: &str| {
         let minion = id(name);
@@ -463,108 +500,124 @@ fn one_address_leaves_places_for_the_keys_of_others() {
     };
 
     let refused =
-        (0..10).find_map(|number| world.run(submit(&format!("x{number}"), "192.0.2.1")).err());
+        (0..10).find_map(|number| replica.run(submit(&format!("x{number}"), "192.0.2.1")).err());
     let refused = refused.expect("it does not get all").to_string();
     assert!(refused.starts_with("5 keys from the same address are pending"), "{refused}");
 
-    let is_full = |source: &str| world.state.check_pending(Some(&source.to_owned())).is_err();
+    let is_full = |source: &str| replica.state.check_pending(Some(&source.to_owned())).is_err();
     assert_eq!((["192.0.2.1", "192.0.2.2"].map(is_full)), [true, false]);
-    world.run(submit("web", "192.0.2.2")).unwrap();
+    replica.run(submit("web", "192.0.2.2")).unwrap();
     assert_eq!(
-        world.state.key(&id("web")).and_then(|key| key.source).as_deref(),
+        replica.state.key(&id("web")).and_then(|key| key.source).as_deref(),
         Some("192.0.2.2")
     );
 
-    world.run(submit("x9", "192.0.2.1")).unwrap_err();
-    world.run(accept("x0")).unwrap();
-    world.run(submit("x9", "192.0.2.1")).expect("a decision makes room");
+    replica.run(submit("x9", "192.0.2.1")).unwrap_err();
+    replica.run(accept("x0")).unwrap();
+    replica.run(submit("x9", "192.0.2.1")).expect("a decision makes room");
 }
 
-/// A minion can make up as many as it likes, and each is on the disk of every master.
+/// Checks the quota for returns to unknown jobs (orphans). A minion can invent any number of them,
+/// and each is stored on every master.
 #[test]
 fn made_up_returns_take_a_bounded_place_and_leave_room_for_other_minions() {
-    let bench = Bench::memory();
-    let mut world = World::new(&bench);
-    world.enrol(&["hostile", "honest"]);
+    let storage = Bench::memory();
+    let mut replica = World::new(&storage);
+    replica.enrol(&["hostile", "honest"]);
 
     let jid =
         |number: u64| JobId::mint(LogicalTime::from_unix_micros(BEGIN + number * 1_000_000), 0);
-    let is_kept = |world: &mut World, ordinal, number| {
+    let send_and_check_stored = |replica: &mut World, ordinal, number| {
         let body = vec![7; RETURN_PART_BYTES_MAX];
         let part = ReturnPart { jid: jid(number), part: 0, parts: 2, digest: [1; 32], body };
         assert_eq!(
-            world.run(record(ordinal, vec![part])),
+            replica.run(record(ordinal, vec![part])),
             Ok(Reply::Recorded(vec![Recorded::Orphan]))
         );
-        !world.state.orphans(&jid(number), 1).unwrap().is_empty()
+        !replica.state.orphans(&jid(number), 1).unwrap().is_empty()
     };
 
-    assert!(is_kept(&mut world, 2, 0));
-    let all = (160 << 20) / RETURN_PART_BYTES_MAX as u64;
-    let kept = (1..all).filter(|number| is_kept(&mut world, 1, *number)).count();
-    assert!((60 << 20..=65 << 20).contains(&(kept * RETURN_PART_BYTES_MAX)), "{kept} pieces");
+    // The hostile minion (1) sends 160 MiB, of which about 64 MiB are stored. The honest minion (2)
+    // keeps its orphan.
+    assert!(send_and_check_stored(&mut replica, 2, 0));
+    let part_count = (160 << 20) / RETURN_PART_BYTES_MAX as u64;
+    let stored_count =
+        (1..part_count).filter(|number| send_and_check_stored(&mut replica, 1, *number)).count();
+    assert!(
+        (60 << 20..=65 << 20).contains(&(stored_count * RETURN_PART_BYTES_MAX)),
+        "{stored_count} pieces"
+    );
     assert_eq!(
-        world.state.orphans(&jid(0), 1).unwrap().len(),
+        replica.state.orphans(&jid(0), 1).unwrap().len(),
         1,
         "the other minion's orphan was pushed out"
     );
 
-    world.state.flush().unwrap();
-    let World { state, next, now } = world;
+    // The quota still applies after the tables are reopened.
+    replica.state.flush().unwrap();
+    let World { state, next, now } = replica;
     drop(state);
-    let mut world = World { state: bench.state(), next, now };
+    let mut replica = World { state: storage.state(), next, now };
     assert!(
-        !is_kept(&mut world, 1, all) && is_kept(&mut world, 2, all),
+        !send_and_check_stored(&mut replica, 1, part_count)
+            && send_and_check_stored(&mut replica, 2, part_count),
         "a replica that starts anew decides alike"
     );
 
-    world.pass(2 * 24 * 3600);
-    world.run(Command::Tick).unwrap();
-    assert!(is_kept(&mut world, 1, all + 1), "orphans that end give their place back");
+    replica.pass(2 * 24 * 3600);
+    replica.run(Command::Tick).unwrap();
+    assert!(
+        send_and_check_stored(&mut replica, 1, part_count + 1),
+        "orphans that end give their place back"
+    );
 }
 
 #[test]
 fn limits_of_the_truth_are_refusals() {
-    let mut world = World::new(&Bench::memory());
-    world.run(set("pending_keys_max", json!(2))).unwrap();
-    world.run(set("open_jobs_max", json!(1))).unwrap();
-    world.run(submit("a")).unwrap();
-    world.run(submit("b")).unwrap();
-    let refused = world.run(submit("c")).unwrap_err();
+    let mut replica = World::new(&Bench::memory());
+    replica.run(set("pending_keys_max", json!(2))).unwrap();
+    replica.run(set("open_jobs_max", json!(1))).unwrap();
+
+    // A third pending key is refused until one of the two is accepted.
+    replica.run(submit("a")).unwrap();
+    replica.run(submit("b")).unwrap();
+    let refused = replica.run(submit("c")).unwrap_err();
     assert!(
         matches!(&refused, CommandError::Limit(text) if text.contains("pending_keys_max")),
         "{refused}"
     );
 
-    world.run(accept("a")).unwrap();
-    world.run(submit("c")).unwrap();
+    replica.run(accept("a")).unwrap();
+    replica.run(submit("c")).unwrap();
 
+    // At most four other keys are stored as denied for one minion id.
     for number in 1..=4 {
         let command = KeyCommand::Submit {
             minion: id("a"),
             public_key: public_key("a", number),
             source: None,
         };
-        world.run(Command::Key(command)).unwrap();
+        replica.run(Command::Key(command)).unwrap();
     }
 
     let fifth =
         KeyCommand::Submit { minion: id("a"), public_key: public_key("a", 5), source: None };
-    assert!(matches!(world.run(Command::Key(fifth)), Err(CommandError::Limit(_))));
-    assert_eq!(world.state.key(&id("a")).unwrap().fingerprint(), fingerprint("a"));
+    assert!(matches!(replica.run(Command::Key(fifth)), Err(CommandError::Limit(_))));
+    assert_eq!(replica.state.key(&id("a")).unwrap().fingerprint(), fingerprint("a"));
 
-    world.open(0, &[1]);
-    world.pass(1);
-    let second = job(world.now, 0, &[1], 1000);
-    let refused = world.run(Command::Job(JobCommand::Open { job: sign(&second) })).unwrap_err();
+    // A second open job is refused.
+    replica.open(0, &[1]);
+    replica.pass(1);
+    let second = job(replica.now, 0, &[1], 1000);
+    let refused = replica.run(Command::Job(JobCommand::Open { job: sign(&second) })).unwrap_err();
     assert!(
         matches!(&refused, CommandError::Limit(text) if text.contains("open_jobs_max")),
         "{refused}"
     );
 
-    let unknown = job(world.now, 0, &[77], 1000);
+    let unknown = job(replica.now, 0, &[77], 1000);
     assert_eq!(
-        world.run(Command::Job(JobCommand::Open { job: sign(&unknown) })),
+        replica.run(Command::Job(JobCommand::Open { job: sign(&unknown) })),
         Err(CommandError::NoTargets)
     );
 }

@@ -1,4 +1,5 @@
-//! Test helpers: engines in temporary directories, proposals, and a state to apply them to.
+//! Test helpers: storage engines in temporary directories, builders of commands, and a replica that
+//! applies them.
 
 use saltern_store::command::{
     Applied, Command, JobCommand, KeyCommand, MasterCommand, MineAffirmation, MineCommand,
@@ -21,7 +22,7 @@ use saltern_wire::{
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// An engine and a directory for it.
+/// A storage engine with a temporary directory.
 pub struct Bench {
     pub name: &'static str,
     pub engine: Arc<dyn Engine>,
@@ -41,6 +42,7 @@ impl Bench {
         }
     }
 
+    /// Returns fresh storage for each engine: in memory, and RocksDB.
     pub fn both() -> [Self; 2] {
         [Self::memory(), Self::rocks()]
     }
@@ -49,48 +51,55 @@ impl Bench {
         self.dir.path().join(name)
     }
 
+    /// Opens the tables in this storage.
     pub fn state(&self) -> Arc<Tables> {
         Tables::open(self.engine.clone(), &self.dir("state"), StoreHealth::new()).unwrap()
     }
 }
 
-/// A state and the next place in its log.
+/// A single replica without Raft. Tests apply commands directly to its tables.
 pub struct World {
     pub state: Arc<Tables>,
+    /// The log index of the next entry.
     pub next: u64,
+    /// The time that is stamped on the next proposal.
     pub now: LogicalTime,
 }
 
-/// 2026-11-23 00:00:00 UTC.
+/// The time at which tests start, 2026-11-23 00:00:00 UTC, in microseconds since the Unix epoch.
 pub const BEGIN: LogicalTimeMicros = 1_795_392_000_000_000;
 type LogicalTimeMicros = u64;
 
 impl World {
-    pub fn new(bench: &Bench) -> Self {
-        Self { state: bench.state(), next: 1, now: LogicalTime::from_unix_micros(BEGIN) }
+    pub fn new(storage: &Bench) -> Self {
+        Self { state: storage.state(), next: 1, now: LogicalTime::from_unix_micros(BEGIN) }
     }
 
+    /// Builds the next log entry from `command`, without applying it.
     pub fn item(&mut self, command: Command) -> Item {
         self.item_as(None, command)
     }
 
+    /// Builds the next log entry from `command` with the id `request`, without applying it.
     pub fn item_as(&mut self, request: Option<RequestId>, command: Command) -> Item {
         let proposal = Proposal { request, by: MasterId(1), stamp: self.now, command, actor: None };
         self.entry(Payload::Proposal(Arc::new(proposal)))
     }
 
+    /// Builds the next log entry from `payload`, without applying it.
     pub fn entry(&mut self, payload: Payload) -> Item {
         let index = self.next;
         self.next += 1;
         Item { index, position: format!("1.{index}").into_bytes(), payload }
     }
 
+    /// Applies `command` as the next log entry, and returns its reply and effects.
     pub fn apply(&mut self, command: Command) -> AppliedEntry {
         let item = self.item(command);
         self.state.apply(&[item]).unwrap().remove(0)
     }
 
-    /// Applies a command on behalf of `actor`.
+    /// Applies `command` on behalf of `actor`, and returns its reply or rejection.
     pub fn run_as(&mut self, actor: Actor, command: Command) -> Applied {
         let proposal = Proposal {
             request: None,
@@ -104,15 +113,17 @@ impl World {
         self.state.apply(&[item]).unwrap().remove(0).applied
     }
 
+    /// Applies `command`, and returns its reply or rejection.
     pub fn run(&mut self, command: Command) -> Applied {
         self.apply(command).applied
     }
 
+    /// Advances the clock that stamps the following proposals.
     pub fn pass(&mut self, seconds: u64) {
         self.now = self.now.plus(std::time::Duration::from_secs(seconds));
     }
 
-    /// Accepts `names`, in order.
+    /// Submits and accepts the keys of the minions `names`, which get their ordinals in that order.
     pub fn enrol(&mut self, names: &[&str]) {
         for name in names {
             self.run(submit(name)).unwrap();
@@ -120,7 +131,8 @@ impl World {
         }
     }
 
-    /// Opens a job for `ordinals`.
+    /// Opens a `test.ping` job that the minions `ordinals` can accept for a minute. `slot` makes
+    /// the jid unique among jobs of the same time.
     pub fn open(&mut self, slot: u64, ordinals: &[u32]) -> JobId {
         let job = job(self.now, slot, ordinals, 60_000);
         let jid = job.jid;
@@ -133,12 +145,12 @@ pub fn id(name: &str) -> MinionId {
     MinionId::new(name).unwrap()
 }
 
-/// A key that belongs to `name`; another `number` is another key.
+/// Returns a deterministic public key for `name`. Each `number` gives a different key.
 pub fn public_key(name: &str, number: u8) -> PublicKey {
     identity(name, number).public_key()
 }
 
-/// The secret half of [`public_key`].
+/// Returns the key pair whose public key [`public_key`] returns.
 pub fn identity(name: &str, number: u8) -> Identity {
     let mut seed = *blake3::hash(name.as_bytes()).as_bytes();
     seed[0] = number;
@@ -169,6 +181,7 @@ pub fn reject(name: &str) -> Command {
     Command::Key(KeyCommand::Reject { keys: vec![(id(name), fingerprint(name))], by: "ops".into() })
 }
 
+/// Builds the command with which the minion `name` reports its incarnation and the grain `os`.
 pub fn facts(name: &str, incarnation: u64, os: &str) -> Command {
     let mut facts = Map::new();
     facts.insert("os".into(), os.into());
@@ -185,6 +198,8 @@ pub fn set(name: &str, value: Value) -> Command {
     Command::Settings(SettingsCommand::Set { name: name.into(), value })
 }
 
+/// Builds a `test.ping` job for the minions `ordinals`. `slot` makes the jid unique among jobs of
+/// the same time.
 pub fn job(opened: LogicalTime, slot: u64, ordinals: &[u32], ttl_ms: u64) -> Job {
     Job {
         cluster: cluster(),
@@ -222,20 +237,24 @@ pub fn outcome(value: &str, success: bool) -> Outcome {
     }
 }
 
+/// Splits `outcome` into the parts in which a minion sends its return.
 pub fn parts(jid: JobId, outcome: &Outcome) -> Vec<ReturnPart> {
     ReturnPart::split(jid, outcome).unwrap()
 }
 
+/// Builds the command that records `parts` of a return from the minion `ordinal`.
 pub fn record(ordinal: u32, parts: Vec<ReturnPart>) -> Command {
     let returns = parts.into_iter().map(|part| (Ordinal(ordinal), part)).collect();
     Command::Job(JobCommand::Record { returns })
 }
 
+/// Builds the command that records that the minion `ordinal` has accepted the job.
 pub fn take(jid: JobId, ordinal: u32) -> Command {
     Command::Job(JobCommand::Accept { accepted: vec![(jid, Ordinal(ordinal))] })
 }
 
-/// One minion has accepted the job, another one has answered it.
+/// Builds one command that records the acceptance of the job by the minion `accepted` and a return
+/// from the minion `returned`.
 pub fn deliver(jid: JobId, accepted: u32, returned: u32) -> Command {
     let returns = parts(jid, &outcome("true", true))
         .into_iter()
@@ -244,6 +263,8 @@ pub fn deliver(jid: JobId, accepted: u32, returned: u32) -> Command {
     Command::Job(JobCommand::Deliver { accepted: vec![(jid, Ordinal(accepted))], returns })
 }
 
+/// Builds the command that renews an unchanged mine value, from the stamp `held` to `stamp`. Stamps
+/// are pairs of incarnation and counter.
 pub fn affirm(ordinal: u32, function: &str, held: (u64, u64), stamp: (u64, u64)) -> Command {
     let stamp_of = |(incarnation, counter)| saltern_wire::mine::MineStamp { incarnation, counter };
     let held = stamp_of(held);
@@ -253,6 +274,7 @@ pub fn affirm(ordinal: u32, function: &str, held: (u64, u64), stamp: (u64, u64))
     Command::Mine(MineCommand::Affirm { affirmed })
 }
 
+/// Builds the command that reports a mine value. `stamp` is a pair of incarnation and counter.
 pub fn mine(ordinal: u32, function: &str, value: Option<Value>, stamp: (u64, u64)) -> Command {
     let stamp = saltern_wire::mine::MineStamp { incarnation: stamp.0, counter: stamp.1 };
     let report = saltern_wire::mine::MineReport { function: function.into(), value, stamp };
@@ -267,7 +289,7 @@ pub fn ca() -> Identity {
     Identity::from_seed([1; 32])
 }
 
-/// A master list `(id, name)`, signed by the CA.
+/// Builds a master list from pairs of id and name, signed by the test CA.
 pub fn master_list(generation: u64, version: u64, masters: &[(u64, &str)]) -> Signed<MasterList> {
     let masters = masters.iter().map(|(id, name)| master(*id, name, generation)).collect();
     Signed::new(
@@ -312,7 +334,8 @@ pub fn bootstrap() -> Command {
     bootstrap_at(LEVEL)
 }
 
-/// Bootstrapped by a build of this feature level.
+/// Builds the command that bootstraps a cluster with the single master `alpha` at the feature level
+/// `level`.
 pub fn bootstrap_at(level: u32) -> Command {
     Command::Master(MasterCommand::Bootstrap {
         cluster: cluster(),
@@ -325,17 +348,18 @@ pub fn bootstrap_at(level: u32) -> Command {
     })
 }
 
-/// What the file CURRENT of a state reads when directory `number` is the live one.
+/// Returns the content of the tables' `CURRENT` file when the instance directory `number` is live.
 pub fn current(number: u64) -> Vec<u8> {
     let name = format!("state-{number}");
     format!("{name} {:08x}\n", crc32c::crc32c(name.as_bytes())).into_bytes()
 }
 
-/// Every row of a directory that a state was opened in, for comparisons: its digest.
-pub fn digest(state: &Tables) -> [u8; 32] {
-    state.digest().unwrap()
+/// Returns a hash of all rows in `tables`, for comparing replicas.
+pub fn digest(tables: &Tables) -> [u8; 32] {
+    tables.digest().unwrap()
 }
 
+/// Returns the absolute form of `path`, which is relative to this crate's `tests` directory.
 pub fn here(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(path)
 }

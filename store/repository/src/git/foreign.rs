@@ -1,8 +1,8 @@
-//! A pack from a client, measured before git sees it (gitformat-pack(5)).
+//! Measures a pack from a client before git processes it (see gitformat-pack(5)).
 //!
 //! A delta of 200 bytes can describe an object of gigabytes, which git would build in memory and
-//! hash. Every object and every delta declares its size, and git refuses one that lies. So one pass
-//! over the pack, in constant memory, tells what it expands to.
+//! hash. Every object and every delta declares its size, and git rejects a wrong declaration. One
+//! pass over the pack, in constant memory, therefore shows how far the pack expands.
 
 use crate::engine::RepositoryError;
 use crate::stream::BUFFER_BYTES;
@@ -13,27 +13,29 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek};
 use std::time::Duration;
 
-/// Most objects of one pack. Git keeps about 250 bytes for each.
+/// The maximum number of objects in one pack. Git needs about 250 bytes of memory for each.
 const OBJECTS_MAX: u32 = 1_000_000;
 
-/// Largest delta, and largest base and result of one, in bytes. Git has all three in memory
-/// whenever it reads the object.
+/// The maximum size of a delta, of its base and of its result, in bytes. Git keeps all three in
+/// memory whenever it reads the object.
 const DELTA_BYTES_MAX: u64 = 128 << 20;
 
-/// The deltas of a pack may expand to so many bytes, and [`EXPANSION_FACTOR`] times the size of the
-/// pack on top.
+/// The number of bytes to which the deltas of any pack may expand. A pack gets [`EXPANSION_FACTOR`]
+/// times its own size in addition.
 const EXPANSION_BYTES_MIN: u64 = 1 << 30;
+/// The additional bytes to which deltas may expand, per byte of the pack.
 const EXPANSION_FACTOR: u64 = 100;
 
-/// Git gets this time for any pack, and one more second for each [`BYTES_PER_SECOND`] that the pack
-/// expands to.
+/// The time that git gets to index any pack. It gets one more second for every [`BYTES_PER_SECOND`]
+/// bytes that the pack expands to.
 const INDEX_WITHIN_MIN: Duration = Duration::from_secs(300);
+/// The slowest indexing speed that the timeout allows for.
 const BYTES_PER_SECOND: u64 = 4 << 20;
 
-/// A delta begins with two sizes of at most ten bytes each.
+/// The maximum length of a delta's header, which is two sizes of at most ten bytes each.
 const DELTA_HEADER_BYTES: usize = 20;
 
-// The types of entries.
+// The type codes of pack entries.
 const COMMIT: u8 = 1;
 const TREE: u8 = 2;
 const BLOB: u8 = 3;
@@ -41,23 +43,22 @@ const TAG: u8 = 4;
 const OFFSET_DELTA: u8 = 6;
 const ID_DELTA: u8 = 7;
 
-/// A pack whose cost is known to be within the limits.
+/// A git pack from a client whose cost in memory and time has been checked against the limits.
 pub struct ForeignPack {
     pub(super) file: File,
     file_bytes: u64,
-    /// The content of the objects that are not deltas.
+    /// The total uncompressed size of the objects that are not deltas.
     plain_bytes: u64,
-    /// The deltas, their results, and the bases that git may have to copy from the repository into
-    /// the pack.
+    /// The total size of the deltas, their results, and the bases that git may have to copy from
+    /// the repository into the pack.
     delta_bytes: u64,
 }
 
 impl ForeignPack {
-    /// Reads the pack in `file` from its beginning.
+    /// Reads the whole pack in `file` and computes how far it expands.
     ///
-    /// # Errors
-    ///
-    /// [`RepositoryError::Refused`] if it is malformed, or would cost git too much memory or time.
+    /// Fails with [`RepositoryError::Refused`] if the pack is malformed, or would cost git too much
+    /// memory or time.
     pub fn measure(mut file: File) -> Result<Self, RepositoryError> {
         file.rewind()?;
         let mut input = BufReader::with_capacity(BUFFER_BYTES, file.try_clone()?);
@@ -78,6 +79,7 @@ impl ForeignPack {
             )));
         }
 
+        // Add up the entries. Each one fails as soon as a limit is exceeded.
         let mut inflater = Inflater { state: Decompress::new(true), buffer: vec![0; BUFFER_BYTES] };
         for _ in 0..count {
             pack.add_entry(&mut input, &mut inflater)?;
@@ -87,23 +89,26 @@ impl ForeignPack {
         Ok(pack)
     }
 
-    /// The most bytes that its objects can take on the disk of a master. Git does not keep every
-    /// delta when it repacks.
+    /// Returns the maximum number of bytes that the pack's objects can take on a master's disk.
+    /// Deltas count as expanded, because git does not keep every delta when it repacks.
     pub fn stored_bytes_max(&self) -> u64 {
         self.file_bytes + self.delta_bytes
     }
 
-    /// How long git may take to index it.
+    /// Returns the time limit for git to index this pack.
     pub(super) fn index_within(&self) -> Duration {
         INDEX_WITHIN_MIN
             + Duration::from_secs((self.plain_bytes + self.delta_bytes) / BYTES_PER_SECOND)
     }
 
+    /// Reads one pack entry from `input` and adds its size to the totals. Fails if it is malformed
+    /// or exceeds a limit.
     fn add_entry(
         &mut self,
         input: &mut impl BufRead,
         inflater: &mut Inflater,
     ) -> Result<(), RepositoryError> {
+        // The first byte has a continuation bit, three bits of type and the low four bits of size.
         let [first] = take::<1>(input)?;
         let kind = (first >> 4) & 7;
         let high_bits = if first & 0x80 == 0 { 0 } else { take_number(input)? };
@@ -122,10 +127,12 @@ impl ForeignPack {
                 inflater.skip(input, size).map(drop)
             }
             OFFSET_DELTA => {
+                // Skip the offset of the base, which is in this pack and is already counted.
                 take_number(input)?;
                 self.add_delta(input, inflater, size).map(drop)
             }
             ID_DELTA => {
+                // Skip the id of the base. Git may copy the base from the repository, so count it.
                 take::<20>(input)?;
                 self.delta_bytes += self.add_delta(input, inflater, size)?;
                 self.check_expansion()
@@ -134,7 +141,8 @@ impl ForeignPack {
         }
     }
 
-    /// Adds a delta of `size` bytes and its result. Returns the size of its base.
+    /// Reads a delta of `size` bytes, and adds it and its result to the totals. Returns the size of
+    /// its base.
     fn add_delta(
         &mut self,
         input: &mut impl BufRead,
@@ -152,6 +160,8 @@ impl ForeignPack {
         Ok(base)
     }
 
+    /// Fails with `Refused` if the deltas so far, or all objects together, expand beyond their
+    /// limit.
     fn check_expansion(&self) -> Result<(), RepositoryError> {
         let deltas_max = EXPANSION_BYTES_MIN + EXPANSION_FACTOR * self.file_bytes;
         let exceeded = if self.delta_bytes > deltas_max {
@@ -171,14 +181,16 @@ impl ForeignPack {
     }
 }
 
-/// Passes over zlib streams. Their length is known only by inflating them.
+/// A decompressor for skipping zlib streams, whose compressed length can only be found by inflating
+/// them.
 struct Inflater {
     state: Decompress,
     buffer: Vec<u8>,
 }
 
 impl Inflater {
-    /// Passes over one stream, which must hold `size` bytes, and returns the first of them.
+    /// Skips one zlib stream, which must inflate to exactly `size` bytes. Returns the first
+    /// inflated bytes, enough for a delta's header.
     fn skip(&mut self, input: &mut impl BufRead, size: u64) -> Result<Vec<u8>, RepositoryError> {
         self.state.reset(true);
         let mut header = Vec::new();
@@ -202,6 +214,7 @@ impl Inflater {
     }
 }
 
+/// Returns `size`, or fails with `Refused` if it is too large for a delta, its base or its result.
 fn check_delta(size: u64) -> Result<u64, RepositoryError> {
     if size <= DELTA_BYTES_MAX {
         return Ok(size);
@@ -220,8 +233,8 @@ fn take<const N: usize>(input: &mut impl Read) -> Result<[u8; N], RepositoryErro
     Ok(bytes)
 }
 
-/// Takes a number of seven bits a byte, the lowest first. The top bit of a byte says that another
-/// one follows.
+/// Reads a variable-length integer with seven bits per byte, lowest bits first. A set top bit means
+/// that another byte follows.
 fn take_number(input: &mut impl Read) -> Result<u64, RepositoryError> {
     let mut number = 0;
     for shift in (0..63).step_by(7) {

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //!   incoming/           packs that git has not accepted yet
-//!   objects/pack/       every object: git syncs a pack before it gets its name, and `hold` syncs this directory
-//!   refs/held/<id>      one ref for each held commit, written after that
+//!   objects/pack/       all objects; git syncs each pack before it is renamed into here,
+//!                       and `hold` syncs this directory
+//!   refs/held/<id>      one ref for each held commit, written after that sync
 //! ```
 //!
-//! **Invariants.** Until the first write there is no directory and no process. A clean-up deletes a
-//! pack only after its successor is synced. A full disk or a killed git is never reported as
-//! corruption.
+//! **Invariants.** No directory is created and no process is started before the first write.
+//! Garbage collection deletes a pack only after its replacement is synced. A full disk or a killed
+//! git process is never reported as corruption.
 
 mod foreign;
 mod pack;
@@ -35,55 +36,63 @@ const PACKS: &str = "objects/pack";
 const HELD: &str = "refs/held";
 const INCOMING: &str = "incoming";
 
-/// Readers that stay for the next question.
+/// The maximum number of idle `git cat-file` processes that are kept for later reads.
 const IDLE_READERS_MAX: usize = 2;
 
-/// Git's checks of foreign objects, less the harmless flaws that old histories have.
+/// The option that makes git check untrusted objects strictly, except for harmless flaws that old
+/// histories have.
 const STRICT: &str =
     "--strict=zeroPaddedFilemode=ignore,badTimezone=ignore,missingSpaceBeforeDate=ignore";
 
-/// How long git may take to check the objects of a pushed directory: the largest tree at 6 MB/s.
+/// The time limit for git to check the objects of a pushed directory. It allows for the largest
+/// tree at 6 MB/s.
 const OBJECTS_WITHIN: Duration = Duration::from_secs(1800);
 
-/// The engine of production.
+/// A bare git repository on disk, accessed through the `git` program. Masters use this
+/// implementation in production.
 pub struct GitRepository {
     path: PathBuf,
     readers: Mutex<Readers>,
     creating: Mutex<()>,
-    /// The refs that are known to be on disk.
+    /// The held commits whose refs are known to be durable.
     synced: Mutex<BTreeSet<ObjectId>>,
-    /// Exclusive while packs are deleted, shared while they are added or relied on.
+    /// A lock that is exclusive while packs are deleted, and shared while packs are added or relied
+    /// on.
     packs: RwLock<()>,
 }
 
+/// The pool of idle `git cat-file` processes.
 #[derive(Default)]
 struct Readers {
     idle: Vec<Reader>,
-    /// Rises when packs are deleted: an older reader would still find objects in them.
+    /// A counter that rises when packs are deleted. Readers that were started earlier are
+    /// discarded, because they would still find objects in the deleted packs.
     generation: u64,
 }
 
 impl GitRepository {
-    /// The repository at `path`, which need not exist.
+    /// Returns a handle to the repository at `path`, which need not exist yet.
     pub fn open(path: impl AsRef<Path>) -> Self {
         let path = std::path::absolute(&path).unwrap_or_else(|_| path.as_ref().to_owned());
         let (readers, creating, synced, packs) = Default::default();
         Self { path, readers, creating, synced, packs }
     }
 
-    /// `repository`, if git is its engine.
+    /// Downcasts `repository`, or returns `None` if it is not a git repository.
     pub fn of(repository: &dyn Repository) -> Option<&Self> {
         (repository as &dyn Any).downcast_ref()
     }
 
-    /// Its directory.
+    /// Returns the repository's directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Makes its directory unless that exists.
+    /// Creates the repository on disk unless it exists.
+    ///
+    /// Fails with `Io` if the directories cannot be created or synced.
     pub fn create(&self) -> Result<(), RepositoryError> {
-        let _alone = self.creating.lock();
+        let _guard = self.creating.lock();
         if self.exists() {
             return Ok(());
         }
@@ -91,28 +100,34 @@ impl GitRepository {
         // The directory may have been deleted under readers that still have its packs open.
         self.end_readers();
         for dir in [PACKS, HELD].map(|dir| self.path.join(dir)) {
-            let new = dir.ancestors().take_while(|dir| !dir.exists()).count();
+            let missing_levels = dir.ancestors().take_while(|dir| !dir.exists()).count();
             fs::create_dir_all(&dir)?;
-            dir.ancestors().take(new + 1).try_for_each(sync)?;
+            dir.ancestors().take(missing_levels + 1).try_for_each(sync)?;
         }
         Ok(self.write_synced(&self.path, "HEAD", "ref: refs/heads/main\n")?)
     }
 
-    /// `git` with `arguments` on this repository, with no configuration or environment of the
-    /// machine. Its memory and its processor time are limited; the caller gives it a deadline.
+    /// Builds a `git` command with `arguments` for this repository, isolated from the machine's
+    /// configuration and environment. Its memory and CPU time are limited, but the caller must
+    /// enforce a timeout.
     pub fn command(&self, arguments: &[&str]) -> Command {
         self.git(arguments).command
     }
 
-    /// Stores the pack of a `git push`, if its objects are well-formed and refer to nothing that is
-    /// absent.
+    /// Stores the pack of a `git push`.
+    ///
+    /// Fails with `Refused` if an object is malformed or refers to an object that is absent, or if
+    /// git cannot index the pack within its limits.
     pub fn receive(&self, mut pack: ForeignPack) -> Result<(), RepositoryError> {
         let limits = Limits::foreign(pack.index_within());
         self.index_pack(&[STRICT], limits, |input| Ok(io::copy(&mut pack.file, input).map(drop)?))
     }
 
-    /// [`Repository::write`] with the same checks. Git trusts objects that are here already, so
-    /// nothing foreign may get in without them.
+    /// Stores `count` untrusted objects like [`Repository::write`], with the strict checks of a
+    /// `git push`. Git trusts objects that are already stored, so untrusted ones must never get in
+    /// unchecked.
+    ///
+    /// Fails with `Refused` if an object is malformed or refers to an object that is absent.
     pub fn receive_objects(
         &self,
         count: u32,
@@ -128,6 +143,8 @@ impl GitRepository {
 
     /// Writes a pack of exactly the objects `ids`. The pack has no deltas, so a remote's expensive
     /// deltas are never copied.
+    ///
+    /// Fails with `Corrupt` if git cannot read an object, and with `Io` if git or writing fails.
     pub fn pack_objects(
         &self,
         ids: &[ObjectId],
@@ -138,18 +155,22 @@ impl GitRepository {
         run(git, text(&lines(ids)), out, RepositoryError::Corrupt)
     }
 
-    /// Whether the commit `old` is in the history of the commit `new`.
+    /// Returns whether the commit `old` is in the history of the commit `new`.
+    ///
+    /// Fails with `Missing` if git cannot walk the history of both commits.
     pub fn is_ancestor(&self, old: ObjectId, new: ObjectId) -> Result<bool, RepositoryError> {
         let git = self.git(&["rev-list", "--max-count=1", "--stdin"]);
-        let mut dropped = Vec::new();
-        run(git, text(&format!("{old}\n^{new}\n")), &mut dropped, |_| {
+        let mut only_in_old = Vec::new();
+        run(git, text(&format!("{old}\n^{new}\n")), &mut only_in_old, |_| {
             RepositoryError::Missing(new)
         })?;
-        Ok(dropped.is_empty())
+        Ok(only_in_old.is_empty())
     }
 
-    /// The bytes on disk of all that the held commits `own` reach and the held commits `others` do
-    /// not. Commits that are not held are ignored.
+    /// Returns the bytes on disk of all objects that the commits `own` reach and the commits
+    /// `others` do not. Commits that are not held (see [`Repository::hold`]) are ignored.
+    ///
+    /// Fails if git cannot be run or cannot read the objects.
     pub fn exclusive_bytes(
         &self,
         own: &[ObjectId],
@@ -182,19 +203,23 @@ impl GitRepository {
         ["HEAD", PACKS, HELD].iter().all(|part| self.path.join(part).exists())
     }
 
+    /// Prevents packs from being deleted until the guard is dropped.
     fn keep_packs(&self) -> RwLockReadGuard<'_, ()> {
         self.packs.read()
     }
 
+    /// Stops the idle reader processes, and keeps busy ones from returning to the pool.
     fn end_readers(&self) {
         let mut readers = self.readers.lock();
         readers.generation += 1;
         readers.idle.clear();
     }
 
+    /// Runs `query` with a `git cat-file` process from the pool, or with a new one. The process
+    /// returns to the pool only if `query` succeeds.
     fn with_reader<T>(
         &self,
-        ask: impl FnOnce(&mut Reader) -> Result<T, RepositoryError>,
+        query: impl FnOnce(&mut Reader) -> Result<T, RepositoryError>,
     ) -> Result<T, RepositoryError> {
         let (idle, generation) = {
             let mut readers = self.readers.lock();
@@ -202,14 +227,17 @@ impl GitRepository {
             (readers.idle.pop(), readers.generation)
         };
         let mut reader = idle.map_or_else(|| Reader::start(&self.path), Ok)?;
-        let answer = ask(&mut reader)?;
+        let result = query(&mut reader)?;
+
         let mut readers = self.readers.lock();
         if readers.generation == generation && readers.idle.len() < IDLE_READERS_MAX {
             readers.idle.push(reader);
         }
-        Ok(answer)
+        Ok(result)
     }
 
+    /// Stores the pack that `feed` writes. Git indexes it in a temporary directory, and it is moved
+    /// among the other packs only if git accepts it.
     fn index_pack(
         &self,
         options: &[&str],
@@ -221,19 +249,21 @@ impl GitRepository {
         fs::create_dir_all(self.path.join(INCOMING))?;
         let dir = tempfile::tempdir_in(self.path.join(INCOMING))?;
         let pack = dir.path().join("new.pack");
-        let mut printed = Vec::new();
+
+        // Git prints `pack <name>` after it has accepted the pack.
+        let mut stdout = Vec::new();
         let mut git = Git::new(&self.path, &["index-pack", "--stdin", "--fix-thin"], limits);
         git.command.args(options).arg(&pack);
-        run(git, feed, &mut printed, |why| {
-            RepositoryError::Refused(format!("git refuses the pack: {why}"))
+        run(git, feed, &mut stdout, |reason| {
+            RepositoryError::Refused(format!("git refuses the pack: {reason}"))
         })?;
-        let name: ObjectId = String::from_utf8_lossy(&printed)
+        let name: ObjectId = String::from_utf8_lossy(&stdout)
             .split_whitespace()
             .nth(1)
             .unwrap_or_default()
             .parse()?;
 
-        // Git finds a pack by its index, so that comes last.
+        // Git finds a pack through its index, so the index is moved last.
         for extension in ["pack", "idx"] {
             fs::rename(
                 pack.with_extension(extension),
@@ -244,8 +274,10 @@ impl GitRepository {
         Ok(())
     }
 
+    /// Writes the file `name` in `dir` atomically and durably.
     fn write_synced(&self, dir: &Path, name: &str, content: &str) -> io::Result<()> {
-        // Among the packs, where a clean-up removes what a crash leaves.
+        // Put the temporary file among the packs, where garbage collection removes it after a
+        // crash.
         let mut file = tempfile::NamedTempFile::with_prefix_in("tmp_", self.path.join(PACKS))?;
         file.write_all(content.as_bytes())?;
         file.as_file().sync_all()?;
@@ -253,23 +285,24 @@ impl GitRepository {
         sync(dir)
     }
 
-    /// The names in one of its directories, sorted.
+    /// Returns the file names in the repository's subdirectory `dir`, which may be absent.
     fn names(&self, dir: &str) -> io::Result<BTreeSet<String>> {
         let entries = unless_absent(fs::read_dir(self.path.join(dir)))?.into_iter().flatten();
         entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
     }
 
-    /// Walks all that `revisions` reach, and fails if an object is absent.
+    /// Checks that all objects that `revisions` (input for `git rev-list`) reach are stored. If
+    /// not, `to_error` turns git's message into the error.
     fn walk(
         &self,
         revisions: &str,
-        blame: impl FnOnce(String) -> RepositoryError,
+        to_error: impl FnOnce(String) -> RepositoryError,
     ) -> Result<(), RepositoryError> {
         run(
             self.git(&["rev-list", "--objects", "--quiet", "--stdin"]),
             text(revisions),
             &mut io::sink(),
-            blame,
+            to_error,
         )
     }
 }
@@ -333,8 +366,8 @@ impl Repository for GitRepository {
         let held = self.held()?;
         let revisions = lines(want) + &excluded(have.iter().filter(|id| held.contains(id)));
 
-        // `--shallow` makes deltas against `have` although revisions do not descend from each
-        // other.
+        // `--shallow` lets git make deltas against `have`, although revisions do not descend from
+        // each other.
         let arguments = [
             "pack-objects",
             "--quiet",
@@ -376,8 +409,8 @@ impl Repository for GitRepository {
         let held: BTreeSet<_> =
             self.names(HELD)?.iter().filter_map(|name| name.parse().ok()).collect();
         if !held.is_subset(&synced) {
-            // Another thread, or a process that was killed, may have made a ref without syncing it
-            // yet.
+            // Another thread, or a process that was killed, may have created a ref without syncing
+            // it.
             sync(&self.path.join(HELD))?;
         }
 
@@ -386,7 +419,7 @@ impl Repository for GitRepository {
     }
 
     fn collect(&self) -> Result<(), RepositoryError> {
-        let _alone = self.packs.write();
+        let _guard = self.packs.write();
         if !self.exists() {
             return Ok(());
         }
@@ -395,17 +428,23 @@ impl Repository for GitRepository {
         let held = self.held()?;
         unless_absent(fs::remove_dir_all(self.path.join(INCOMING)))?;
 
-        // A released ref must not come back after a power loss without its objects.
+        // Make released refs durable first, so that none reappears after a power loss without its
+        // objects.
         sync(&self.path.join(HELD))?;
+
+        // Write everything that is held into one new pack.
         let mut git = self.git(&["pack-objects", "--quiet", "--revs", "--delta-base-offset"]);
         git.command.arg(dir.join("pack"));
         let mut name = Vec::new();
         run(git, text(&lines(&held)), &mut name, RepositoryError::Corrupt)?;
         sync(&dir)?;
-        let kept = format!("pack-{}.", String::from_utf8_lossy(&name).trim().parse::<ObjectId>()?);
+        let new_pack_prefix =
+            format!("pack-{}.", String::from_utf8_lossy(&name).trim().parse::<ObjectId>()?);
 
-        // An index sorts before its pack, so none is ever left without one.
-        let mut old = self.names(PACKS)?.into_iter().filter(|name| !name.starts_with(&kept));
+        // Delete all other files. An index sorts before its pack, so no index is ever left without
+        // its pack.
+        let mut old =
+            self.names(PACKS)?.into_iter().filter(|name| !name.starts_with(&new_pack_prefix));
         let removed = old.try_for_each(|name| fs::remove_file(dir.join(name)));
         self.end_readers();
         Ok(removed?)
@@ -415,7 +454,8 @@ impl Repository for GitRepository {
         let _packs = self.keep_packs();
         let held = self.held()?;
 
-        // Not `git fsck`, which also objects to the content of files such as .gitmodules.
+        // `git fsck` is not used, because it also rejects the content of files such as
+        // `.gitmodules`.
         for stem in self.names(PACKS)?.iter().filter_map(|name| name.strip_suffix(".idx")) {
             let mut git = self.git(&["index-pack", "--verify"]);
             git.command.arg(self.path.join(PACKS).join(format!("{stem}.pack")));
@@ -425,9 +465,9 @@ impl Repository for GitRepository {
     }
 
     fn reset(&self) -> Result<(), RepositoryError> {
-        let _alone = self.packs.write();
+        let _guard = self.packs.write();
 
-        // Refs first: a crash in the middle leaves no claim to what is gone.
+        // Delete the refs first, so that a crash leaves no ref to a deleted object.
         if unless_absent(fs::remove_dir_all(self.path.join("refs")))?.is_some() {
             sync(&self.path)?;
         }
@@ -445,12 +485,15 @@ impl Repository for GitRepository {
     }
 }
 
+/// Formats `ids` as input for git, one per line.
 fn lines<'a>(ids: impl IntoIterator<Item = &'a ObjectId>) -> String {
     ids.into_iter().map(|id| format!("{id}\n")).collect()
 }
 
-/// Leaves `commits` out of a walk. Git finds common history by dates, which revisions lack: so
-/// their layers and trees are named.
+/// Returns the `git rev-list` input that excludes `commits` from a walk.
+///
+/// Git finds common history by commit dates, which revisions do not have. So each commit's parents
+/// (its layers) and its tree are excluded explicitly.
 fn excluded<'a>(commits: impl Iterator<Item = &'a ObjectId>) -> String {
     commits.map(|id| format!("^{id}\n^{id}^@\n^{id}^{{tree}}\n")).collect()
 }
@@ -459,6 +502,7 @@ fn sync(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
+/// Turns a `NotFound` error into `Ok(None)`.
 fn unless_absent<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -1,5 +1,5 @@
-//! A stream of objects as a pack without deltas (gitformat-pack(5)): one process and one sync store
-//! any number of them.
+//! Converts a stream of objects into a pack without deltas (see gitformat-pack(5)). With a pack,
+//! one git process and one sync can store any number of objects.
 
 use crate::engine::{Info, RepositoryError};
 use crate::stream::{BUFFER_BYTES, malformed, read_header};
@@ -9,9 +9,11 @@ use saltern_wire::files::ObjectKind;
 use sha1::{Digest, Sha1};
 use std::io::{self, BufReader, Read, Write};
 
-/// Larger files are stored as they are: most are archives and packages.
+/// The size of the largest object that is compressed, in bytes. Larger ones are mostly archives and
+/// packages, which are compressed already.
 const COMPRESSED_BYTES_MAX: u64 = 1 << 20;
 
+/// Reads `count` objects from `stream` and writes them to `out` as a git pack.
 pub(super) fn write(
     count: u32,
     stream: &mut dyn Read,
@@ -39,8 +41,8 @@ pub(super) fn write(
     Ok(pack.out.write_all(&pack.checksum.finalize())?)
 }
 
-/// Three bits of kind and four of size, then seven more of size in each byte while the top bit is
-/// set.
+/// Encodes the header of a pack entry. The first byte has three bits of type and four bits of size.
+/// While a byte's top bit is set, another byte follows with seven more bits of size.
 fn entry_header(info: Info) -> Vec<u8> {
     let kind: u8 = match info.kind {
         ObjectKind::Commit => 1,
@@ -52,13 +54,15 @@ fn entry_header(info: Info) -> Vec<u8> {
     let mut header = Vec::new();
     while rest > 0 {
         header.push(byte | 0x80);
-        (byte, rest) = ((rest & 0x7f) as u8, rest >> 7);
+        byte = (rest & 0x7f) as u8;
+        rest >>= 7;
     }
 
     header.push(byte);
     header
 }
 
+/// A writer that computes the SHA-1 checksum with which a pack ends.
 struct Checksummed<'a> {
     out: &'a mut dyn Write,
     checksum: Sha1,

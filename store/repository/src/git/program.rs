@@ -1,7 +1,7 @@
-//! Runs the program `git`, untouched by the configuration of the machine and its users.
+//! Runs the `git` program, isolated from the configuration of the machine and its users.
 //!
-//! Every git has [`Limits`], which its children inherit, and is the kernel's first choice when the
-//! machine runs out of memory.
+//! Every git process has [`Limits`], which its children inherit. It is also the first process that
+//! the kernel kills when the machine runs out of memory.
 
 use crate::engine::RepositoryError;
 use crate::stream::BUFFER_BYTES;
@@ -14,6 +14,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+/// The configuration that is passed to every git process with `-c`.
 const SETTINGS: [&str; 14] = [
     "core.bare=true",
     "core.fsync=all",
@@ -33,14 +34,15 @@ const SETTINGS: [&str; 14] = [
     "pack.writeReverseIndex=false",
 ];
 
-/// Git's largest allocation: enough for the largest file, and the end of a delta that claims
-/// terabytes.
+/// The limit of a single allocation in git. It is enough for the largest allowed file, and stops a
+/// delta that declares terabytes.
 const ALLOCATION_MAX: &str = "1100m";
 
-/// How much of git's error output is kept, in bytes.
+/// The number of bytes of git's error output that are kept for the error message.
 const COMPLAINT_BYTES_MAX: u64 = 2048;
 
-/// Words in git's error output, in lower case, that blame the machine and not the data.
+/// Lower-case phrases in git's error output which show that the machine is at fault, and not the
+/// data.
 const MACHINE_FAULTS: [&str; 9] = [
     "no space left",
     "out of diskspace",
@@ -53,8 +55,10 @@ const MACHINE_FAULTS: [&str; 9] = [
     "temporarily unavailable",
 ];
 
-/// Sets the limits in `$1` and `$2`, and becomes git. Setting them from here after the start would
-/// miss git's first children. Some containers forbid the change of the OOM score.
+/// A shell script that sets the memory limit `$1` and the CPU limit `$2`, and then executes git.
+///
+/// Setting the limits from this process after the start would miss git's first children. A failure
+/// to raise the OOM score is ignored, because some containers forbid that.
 const LIMIT_AND_RUN: &str = r#"ulimit -d "$1" && ulimit -t "$2" || exit 125
 shift 2
 { echo 1000 > /proc/self/oom_score_adj; } 2> /dev/null
@@ -63,32 +67,33 @@ exec git "$@""#;
 /// The exit code of a shell that does not find its command.
 const EXIT_NOT_FOUND: i32 = 127;
 
-/// What one git may take.
+/// The resource limits of one git process.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
-    /// Its `RLIMIT_DATA`, in MiB.
+    /// The memory limit (`RLIMIT_DATA`), in MiB.
     pub(super) memory_mib: u64,
-    /// Its processor time. `None` for a git that answers many questions.
+    /// The CPU time limit. `None` for a long-lived process that serves many requests.
     pub(super) processor: Option<Duration>,
-    /// How long the master waits for it to read or print anything.
+    /// The longest time that the master waits for git to read input or to print output.
     pub(super) silence: Duration,
 }
 
 impl Limits {
-    /// For work on a whole repository, such as a clean-up. Memory grows with the number of objects.
+    /// The limits for work on a whole repository, such as garbage collection. Git's memory use
+    /// grows with the number of objects.
     pub(super) const REPOSITORY: Self = Self::within(2048, Duration::from_secs(2 * 3600));
 
-    /// For reading single objects.
+    /// The limits for a long-lived process that reads single objects.
     pub(super) const READER: Self =
         Self { memory_mib: Self::OBJECTS_MIB, processor: None, silence: Duration::from_secs(120) };
 
-    /// Enough for the largest delta that is accepted, with its base, its result and the cache of
-    /// bases.
+    /// The memory limit for handling single objects, in MiB. It is enough for the largest accepted
+    /// delta with its base, its result and git's cache of bases.
     const OBJECTS_MIB: u64 = 512;
 
-    /// For checking the objects of a client.
-    pub(super) const fn foreign(within: Duration) -> Self {
-        Self::within(Self::OBJECTS_MIB, within)
+    /// Returns the limits for checking a client's objects within `timeout`.
+    pub(super) const fn foreign(timeout: Duration) -> Self {
+        Self::within(Self::OBJECTS_MIB, timeout)
     }
 
     const fn within(memory_mib: u64, time: Duration) -> Self {
@@ -96,7 +101,7 @@ impl Limits {
     }
 }
 
-/// A git that is yet to be started.
+/// A git command that has not been started yet, with its limits.
 pub(super) struct Git {
     pub(super) command: Command,
     limits: Limits,
@@ -108,18 +113,21 @@ impl Git {
     }
 }
 
-/// Returns `wanted` as an argument of `ulimit`, in `unit`s. The master's own limit holds if it is
-/// lower.
-fn ulimit(resource: Resource, wanted: Option<u64>, unit: u64) -> String {
-    let lowest = wanted.into_iter().chain(getrlimit(resource).current).min();
-    lowest.map_or_else(|| "unlimited".into(), |limit| (limit / unit).to_string())
+/// Formats `limit` as an argument of `ulimit`, in multiples of `unit`. If this process has a lower
+/// limit for `resource`, that one is used.
+fn ulimit(resource: Resource, limit: Option<u64>, unit: u64) -> String {
+    let lowest = limit.into_iter().chain(getrlimit(resource).current).min();
+    lowest.map_or_else(|| "unlimited".into(), |lowest| (lowest / unit).to_string())
 }
 
+/// Builds the command that runs git on `repository` under `limits`, with only `PATH` from this
+/// process's environment.
 fn command(repository: &Path, arguments: &[&str], limits: Limits) -> Command {
     let mut command = Command::new("/bin/sh");
     command.args(["-c", LIMIT_AND_RUN, "git"]);
     command.arg(ulimit(Resource::Data, Some(limits.memory_mib << 20), 1024));
     command.arg(ulimit(Resource::Cpu, limits.processor.map(|time| time.as_secs()), 1));
+
     command
         .env_clear()
         .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
@@ -129,6 +137,7 @@ fn command(repository: &Path, arguments: &[&str], limits: Limits) -> Command {
         ("GIT_TERMINAL_PROMPT", "0"),
         ("GIT_ALLOC_LIMIT", ALLOCATION_MAX),
     ]);
+
     command
         .args(SETTINGS.iter().flat_map(|setting| ["-c", setting]))
         .args(arguments)
@@ -136,23 +145,26 @@ fn command(repository: &Path, arguments: &[&str], limits: Limits) -> Command {
     command
 }
 
-/// Git's standard input or output. It is a socket, because a pipe has no timeouts.
+/// The master's end of git's standard input or output. It is a socket, because pipes do not support
+/// timeouts.
 pub(super) struct Channel {
     socket: UnixStream,
     silence: Duration,
 }
 
 impl Channel {
-    /// Returns the master's end and git's.
-    fn pair(silence: Duration) -> io::Result<(Self, OwnedFd)> {
+    /// Creates a connected pair, and returns the master's end and git's end.
+    fn pair(timeout: Duration) -> io::Result<(Self, OwnedFd)> {
         let (socket, theirs) = UnixStream::pair()?;
-        socket.set_read_timeout(Some(silence))?;
-        socket.set_write_timeout(Some(silence))?;
-        Ok((Self { socket, silence }, theirs.into()))
+        socket.set_read_timeout(Some(timeout))?;
+        socket.set_write_timeout(Some(timeout))?;
+        Ok((Self { socket, silence: timeout }, theirs.into()))
     }
 
-    /// Runs `transfer` again if a signal interrupts it: the kernel does not restart calls on a
-    /// socket with a timeout.
+    /// Runs `transfer` on the socket, and turns a timeout into a descriptive error.
+    ///
+    /// The transfer is repeated if a signal interrupts it, because the kernel does not restart
+    /// calls on a socket with a timeout.
     fn wait(
         &self,
         mut transfer: impl FnMut(&UnixStream) -> io::Result<usize>,
@@ -189,14 +201,15 @@ impl Write for Channel {
     }
 }
 
-/// A running git. It is killed when it is dropped.
+/// A running git process. It is killed when this value is dropped.
 pub(super) struct Process {
     child: Child,
+    /// The thread that collects git's error output.
     complaint: Option<JoinHandle<String>>,
 }
 
 impl Process {
-    /// Returns the process, its input and its output.
+    /// Starts git, and returns the process with its standard input and standard output.
     pub(super) fn start(
         Git { mut command, limits }: Git,
     ) -> Result<(Self, Channel, Channel), RepositoryError> {
@@ -220,78 +233,88 @@ impl Process {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Waits for its end. `blame` says what a failure means unless the machine caused it.
+    /// Waits for git to exit.
+    ///
+    /// A failure that the machine caused, such as a full disk or a kill signal, gives `Io`. For any
+    /// other failure, `to_error` turns git's error output into the error.
     pub(super) fn finish(
         &mut self,
-        blame: impl FnOnce(String) -> RepositoryError,
+        to_error: impl FnOnce(String) -> RepositoryError,
     ) -> Result<(), RepositoryError> {
         let status = self.child.wait()?;
         if status.success() {
             return Ok(());
         }
 
-        let complaint =
+        let stderr =
             self.complaint.take().and_then(|thread| thread.join().ok()).unwrap_or_default();
         if status.code() == Some(EXIT_NOT_FOUND) {
-            return Err(cannot_start(complaint));
+            return Err(cannot_start(stderr));
         }
 
-        let lower = complaint.to_lowercase();
+        // Git reports errors with the exit codes 1 and 128. Any other status means that it crashed
+        // or was killed.
+        let lower = stderr.to_lowercase();
         if !matches!(status.code(), Some(1 | 128))
-            || MACHINE_FAULTS.iter().any(|words| lower.contains(words))
+            || MACHINE_FAULTS.iter().any(|phrase| lower.contains(phrase))
         {
             return Err(RepositoryError::Io(format!(
-                "git failed on this master ({status}): {complaint}"
+                "git failed on this master ({status}): {stderr}"
             )));
         }
 
-        Err(blame(complaint))
+        Err(to_error(stderr))
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Both fail only if it has ended.
+        // Both calls fail only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-fn cannot_start(cause: impl std::fmt::Display) -> RepositoryError {
-    RepositoryError::Io(format!("cannot start git ({cause}): every master needs git 2.39 or newer"))
+fn cannot_start(reason: impl std::fmt::Display) -> RepositoryError {
+    RepositoryError::Io(format!(
+        "cannot start git ({reason}): every master needs git 2.39 or newer"
+    ))
 }
 
-/// Reads `errors` to its end, and gives its beginning as one line.
+/// Reads git's error output to its end, and returns the beginning as a single line.
 fn drain(mut errors: impl Read) -> String {
     let mut kept = Vec::new();
-    // The exit status tells of a failure even if its words are lost.
+    // Read errors are ignored, because the exit status reports a failure even without a message.
     let _ = errors.by_ref().take(COMPLAINT_BYTES_MAX).read_to_end(&mut kept);
     let _ = io::copy(&mut errors, &mut io::sink());
     String::from_utf8_lossy(&kept).trim().replace('\n', "; ").replace(char::is_control, " ")
 }
 
-/// Runs a command that reads all of its input, which `feed` writes, before it prints much.
+/// Runs git to completion. `feed` writes its input, and its output is then copied to `out`. The
+/// command must read all its input before it prints much, or both sides block.
+///
+/// If git fails because of the data, `to_error` turns its error output into the error.
 pub(super) fn run(
     git: Git,
     feed: impl FnOnce(&mut dyn Write) -> Result<(), RepositoryError>,
     out: &mut dyn Write,
-    blame: impl FnOnce(String) -> RepositoryError,
+    to_error: impl FnOnce(String) -> RepositoryError,
 ) -> Result<(), RepositoryError> {
     let (mut process, input, mut output) = Process::start(git)?;
     let mut input = BufWriter::with_capacity(BUFFER_BYTES, input);
-    let fed = feed(&mut input).and_then(|()| Ok(input.flush()?));
+    let feed_result = feed(&mut input).and_then(|()| Ok(input.flush()?));
     drop(input);
-    if let Err(refused @ RepositoryError::Refused(_)) = fed {
+    if let Err(refused @ RepositoryError::Refused(_)) = feed_result {
         return Err(refused);
     }
 
     io::copy(&mut output, out)?;
 
-    // Git's reason for ending says more than the broken pipe that follows.
-    process.finish(blame).and(fed)
+    // Prefer git's own error to the broken pipe that its exit caused.
+    process.finish(to_error).and(feed_result)
 }
 
-/// Feeds `text` to [`run`].
+/// Returns a `feed` function for [`run`] that writes `text` to git's input.
 pub(super) fn text(text: &str) -> impl FnOnce(&mut dyn Write) -> Result<(), RepositoryError> {
     |input| Ok(input.write_all(text.as_bytes())?)
 }
@@ -326,7 +349,7 @@ mod tests {
         let error = run_script("exec sleep 5", limits).expect_err("no answer");
 
         assert!(
-            matches!(&error, RepositoryError::Io(why) if why.contains("git did not answer")),
+            matches!(&error, RepositoryError::Io(message) if message.contains("git did not answer")),
             "{error:?}"
         );
     }

@@ -1,5 +1,5 @@
-//! One `git cat-file` that answers many questions: starting a process costs as much as reading a
-//! hundred objects.
+//! A long-lived `git cat-file` process that serves many reads. Starting a process costs as much as
+//! reading a hundred objects.
 
 use super::program::{Channel, Git, Limits, Process};
 use crate::engine::{Info, RepositoryError};
@@ -8,11 +8,12 @@ use saltern_wire::files::ObjectId;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 
-/// Questions that are sent before answers are read. They fit the smallest pipe, so neither side can
-/// block the other.
+/// The maximum number of requests that are sent before their responses are read. That many fit into
+/// the smallest pipe buffer, so neither side can block the other.
 const QUESTIONS_MAX: usize = 80;
 
-/// After an error it may be out of step, and has to be dropped.
+/// A running `git cat-file --batch-command` process. It must be dropped after an error, because
+/// requests and responses may then be out of step.
 pub(super) struct Reader {
     process: Process,
     input: Channel,
@@ -42,12 +43,15 @@ impl Reader {
         Ok(infos)
     }
 
-    /// Asks for an object. [`Reader::content`] has to follow.
+    /// Requests the object `id`, and returns its kind and size. The caller must then call
+    /// [`Reader::content`].
     pub(super) fn open(&mut self, id: ObjectId) -> Result<Info, RepositoryError> {
         self.ask(format!("contents {id}\n"))?;
         self.header()?.ok_or(RepositoryError::Missing(id))
     }
 
+    /// Copies the content of the object that [`Reader::open`] requested to `out`, and verifies it
+    /// against `id`.
     pub(super) fn content(
         &mut self,
         id: ObjectId,
@@ -60,15 +64,18 @@ impl Reader {
                 "the content of {id} does not match its id"
             )));
         }
+
+        // Git ends each object with a line break.
         self.output.read_exact(&mut [b'\n']).map_err(|error| self.why_failed(error))
     }
 
-    fn ask(&mut self, questions: String) -> Result<(), RepositoryError> {
+    fn ask(&mut self, requests: String) -> Result<(), RepositoryError> {
         self.input
-            .write_all((questions + "flush\n").as_bytes())
+            .write_all((requests + "flush\n").as_bytes())
             .map_err(|error| self.why_failed(error))
     }
 
+    /// Reads the header line of the next response. Returns `None` if git does not have the object.
     fn header(&mut self) -> Result<Option<Info>, RepositoryError> {
         let mut line = String::new();
         if self.output.read_line(&mut line)? == 0 {
@@ -77,11 +84,14 @@ impl Reader {
         Ok(parse_info(line.trim_end()))
     }
 
-    /// A git that has timed out is still running, so it must not be waited for.
+    /// Converts an I/O error from talking to git into a repository error. After a timeout git is
+    /// still running, so this does not wait for its exit status.
     fn why_failed(&mut self, error: io::Error) -> RepositoryError {
         if error.kind() == io::ErrorKind::TimedOut { error.into() } else { self.why_ended() }
     }
 
+    /// Waits for the git process, which has closed its connection, and returns the reason for its
+    /// exit.
     fn why_ended(&mut self) -> RepositoryError {
         let failure = self.process.finish(RepositoryError::Corrupt).err();
         failure.unwrap_or_else(|| RepositoryError::Io("git cat-file ended early: try again".into()))

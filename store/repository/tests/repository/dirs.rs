@@ -1,5 +1,5 @@
-//! Directories that change while they are read. Names, links and modes are in
-//! `jepsen/tests/real/files/sources/`.
+//! Tests of host directories that change while they are read. File names, links and modes are
+//! tested in `jepsen/tests/real/files/sources/`.
 
 use crate::{content, git, refused};
 use saltern_repository::dir::Directory;
@@ -15,9 +15,11 @@ fn a_file_that_changes_after_its_scan_is_refused_and_then_read_anew() {
     fs::write(root.path().join("motd"), "one").expect("written");
     let scan = dir.scan().expect("scanned");
     let old = dir.hash(&scan, None).expect("hashed");
+
     fs::write(root.path().join("motd"), "three").expect("written");
     refused(dir.hash(&scan, None), "motd changed while it was read");
     refused(dir.store(&old, &old.ids(), &*repository), "motd changed while it was read");
+
     let new = dir.hash(&dir.scan().expect("scanned"), Some(&old)).expect("hashed");
     assert_eq!(
         content(&repository, dir.store(&new, &new.ids(), &*repository).expect("stored")),
@@ -33,6 +35,7 @@ fn a_file_that_becomes_a_link_to_the_outside_is_not_read() {
     let key = keys.path().join("key");
     fs::write(&file, "public").and(fs::write(&key, "secret")).expect("written");
     let hashed = dir.hash(&dir.scan().expect("scanned"), None).expect("hashed");
+
     fs::remove_file(&file).and(symlink(key, &file)).expect("swapped");
     let mut sent = Vec::new();
     refused(dir.write_objects(&hashed, &hashed.ids(), &mut sent), "which is outside the tree");

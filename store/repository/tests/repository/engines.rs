@@ -1,4 +1,4 @@
-//! What differs between the engines: disks, and their absence.
+//! Tests of behaviour that only the git engine or only the in-memory engine has.
 
 use crate::{Shared, content, git, layer_of};
 use saltern_repository::{GitRepository, MemoryRepository, RepositoryError};
@@ -51,13 +51,17 @@ fn a_flipped_bit_or_a_lost_file_is_corruption() {
     for (extension, is_lost) in [("pack", false), ("idx", false), ("pack", true), ("idx", true)] {
         let (repository, dir) = git();
         repository.hold(layer_of(&repository, &[("a", "1")])).expect("held");
+
+        // Flip one bit in the pack or its index, or delete that file.
         let files = fs::read_dir(dir.path().join("files.git/objects/pack")).expect("listed");
         let path = files.flatten().next().expect("a pack").path().with_extension(extension);
         let mut bytes = fs::read(&path).expect("read");
         *bytes.iter_mut().nth_back(60).expect("long enough") ^= 1;
-        fs::remove_file(&path)
-            .and_then(|()| if is_lost { Ok(()) } else { fs::write(&path, bytes) })
-            .expect("damaged");
+        fs::remove_file(&path).expect("damaged");
+        if !is_lost {
+            fs::write(&path, bytes).expect("damaged");
+        }
+
         let verdict = repository.verify();
         assert!(
             matches!(verdict, Err(RepositoryError::Corrupt(_))),

@@ -1,4 +1,4 @@
-//! What a pusher or another master can send.
+//! Fuzz tests of the parsers for data that a git client or another master can send.
 
 use saltern_repository::{MemoryRepository, Repository};
 use saltern_wire::files::{Commit, FormatError, Modes, ObjectId, Root, Tree, split_path};

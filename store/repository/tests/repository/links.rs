@@ -1,4 +1,4 @@
-//! Where the links in a directory may lead.
+//! Tests of where the symlinks in a host directory may lead.
 
 use crate::{content, git, refused};
 use saltern_repository::RepositoryError;
@@ -12,7 +12,8 @@ use tempfile::TempDir;
 
 const OUTSIDE: &str = "which is outside the tree";
 
-/// A host with the file `tree/motd`, and the file `keys/key` beside that tree.
+/// A temporary file system with the published file `tree/motd` and, outside that tree, the secret
+/// file `keys/key`.
 struct Host(TempDir);
 
 impl Host {
@@ -36,6 +37,7 @@ impl Host {
         symlink(target, self.path(name)).expect("linked");
     }
 
+    /// Returns the directory `name` as a tree whose symlinks may also lead to `targets`.
     fn dir(&self, name: &str, targets: &[&str]) -> Directory {
         let targets = targets.iter().map(|target| self.path(target)).collect();
         let links = Links { roots: vec![self.path(name)], targets, option: "--link-target" };
@@ -43,7 +45,7 @@ impl Host {
     }
 }
 
-/// Every file that `dir` publishes, as `path=content`.
+/// Stores `dir` in a new repository, and returns every stored file as `path=content`.
 fn published(dir: &Directory) -> Result<Vec<String>, RepositoryError> {
     let (repository, _disk) = git();
     let hashed = dir.hash(&dir.scan()?, None)?;
@@ -113,7 +115,7 @@ fn a_named_link_of_another_user_stays_below_its_directory() {
     links.iter().for_each(|(name, target)| host.link(name, target));
     assert_eq!(published(&host.dir("deploy/beside", &[])), Ok(vec!["motd=hello".into()]));
 
-    // Only root can give a link away.
+    // Only root can change the owner of a link.
     if links.iter().all(|(name, _)| lchown(host.path(name), Some(65534), None).is_ok()) {
         assert_eq!(published(&host.dir("deploy/current", &[])), Ok(vec!["motd=hello".into()]));
         refused(published(&host.dir("deploy/beside", &[])), OUTSIDE);
@@ -128,14 +130,15 @@ fn a_directory_that_is_swapped_with_a_link_never_leaks_names_or_content() {
     fs::create_dir(host.path("keys/secret-name")).expect("made");
     host.link("swap", host.path("keys").to_str().expect("UTF-8"));
     let dir = host.dir("tree", &[]);
-    let is_over = AtomicBool::new(false);
+    let is_done = AtomicBool::new(false);
 
     let mut seen = Vec::new();
     std::thread::scope(|scope| {
+        // Keep exchanging the directory with a link to the secrets, while this thread reads it.
         scope.spawn(|| {
             use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-            while !is_over.load(Ordering::Relaxed) {
+            while !is_done.load(Ordering::Relaxed) {
                 renameat_with(
                     CWD,
                     host.path("tree/inner"),
@@ -151,11 +154,11 @@ fn a_directory_that_is_swapped_with_a_link_never_leaks_names_or_content() {
             let Ok(scan) = dir.scan() else { continue };
             seen.extend_from_slice(format!("{scan:?}").as_bytes());
             let Ok(hashed) = dir.hash(&scan, None) else { continue };
-            // A refusal is fine. What was written until then counts.
+            // An error is acceptable, but the bytes written before it must not contain the secret.
             let _ = dir.write_objects(&hashed, &hashed.ids(), &mut seen);
         }
 
-        is_over.store(true, Ordering::Relaxed);
+        is_done.store(true, Ordering::Relaxed);
     });
 
     assert!(!String::from_utf8_lossy(&seen).contains("secret"));

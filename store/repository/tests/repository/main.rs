@@ -1,4 +1,5 @@
-//! One suite over both engines, what only one of them does, directories, and hostile input.
+//! Tests of the repository crate: a suite that runs on both engines, tests of one engine's own
+//! behaviour, host directories, and hostile input.
 
 mod dirs;
 mod engines;
@@ -14,11 +15,13 @@ use tempfile::TempDir;
 
 type Shared = Arc<dyn Repository>;
 
+/// Opens a git repository in a new temporary directory.
 fn git() -> (Shared, TempDir) {
     let dir = TempDir::new().expect("a directory");
     (Arc::new(GitRepository::open(dir.path().join("files.git"))), dir)
 }
 
+/// Stores `files` (pairs of path and content) as a layer commit, and returns its id.
 fn layer_of(repository: &Shared, files: &[(&str, &str)]) -> ObjectId {
     let files: Vec<_> = files.iter().map(|(path, text)| (*path, text.as_bytes())).collect();
     layer::from_files(&**repository, &files).expect("stored")
@@ -35,7 +38,7 @@ fn view(repository: &Shared, revision: ObjectId) -> View {
     View::open(Arc::clone(repository), revision).expect("a revision")
 }
 
-/// Every file of a revision, as `path=content`.
+/// Returns every file of `revision` as `path=content`.
 fn content(repository: &Shared, revision: ObjectId) -> Vec<String> {
     let view = view(repository, revision);
     let line = |path: String| {
@@ -44,11 +47,12 @@ fn content(repository: &Shared, revision: ObjectId) -> Vec<String> {
     view.list("").expect("listed").into_keys().filter_map(line).collect()
 }
 
+/// Asserts that `result` is a `Refused` error whose message contains `expected`.
 #[track_caller]
-fn refused<T>(result: Result<T, RepositoryError>, words: &str) {
+fn refused<T>(result: Result<T, RepositoryError>, expected: &str) {
     let error = result.err();
     assert!(
-        matches!(&error, Some(RepositoryError::Refused(why)) if why.contains(words)),
+        matches!(&error, Some(RepositoryError::Refused(message)) if message.contains(expected)),
         "{error:?}"
     );
 }

@@ -1,4 +1,4 @@
-//! What a client's pack may expand to. Whole commits are attacked in
+//! Tests of the limits on how far a client's pack may expand. Attacks with whole commits are in
 //! `jepsen/src/attack/cost/commits.rs`.
 
 use crate::refused;
@@ -12,13 +12,15 @@ const TREE: u8 = 2;
 const BLOB: u8 = 3;
 const OFFSET_DELTA: u8 = 6;
 
-/// A number in seven bits a byte, padded to five bytes.
+/// Encodes `value` as a variable-length integer with seven bits per byte, padded to five bytes.
 fn number(value: u64) -> Vec<u8> {
     (0..5)
         .map(|index| ((value >> (7 * index)) & 0x7f) as u8 | if index < 4 { 0x80 } else { 0 })
         .collect()
 }
 
+/// Encodes a pack entry that declares the size `declared_bytes`, which may differ from that of
+/// `content`.
 fn entry(kind: u8, declared_bytes: u64, content: &[u8]) -> Vec<u8> {
     let mut head = vec![0x80 | (kind << 4) | (declared_bytes & 0x0f) as u8];
     head.extend(number(declared_bytes >> 4));
@@ -28,6 +30,7 @@ fn entry(kind: u8, declared_bytes: u64, content: &[u8]) -> Vec<u8> {
     encoder.finish().expect("compressed")
 }
 
+/// Encodes a delta entry that only declares the sizes of its base and its result.
 fn delta(base_bytes: u64, result_bytes: u64) -> Vec<u8> {
     entry(OFFSET_DELTA, 10, &[number(base_bytes), number(result_bytes)].concat())
 }

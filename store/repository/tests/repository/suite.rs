@@ -1,4 +1,4 @@
-//! What every engine has to do. Each test gets two empty repositories.
+//! The tests that both repository engines must pass. Each test gets two empty repositories.
 
 use crate::{Shared, content, layer_of, refused, store, view};
 use saltern_repository::{RepositoryError, layer, overlay};
@@ -18,7 +18,9 @@ macro_rules! over_both {
         mod memory {$(
             #[test]
             fn $test() {
-                let new = || -> crate::Shared { std::sync::Arc::new(saltern_repository::MemoryRepository::default()) };
+                let new = || -> crate::Shared {
+                    std::sync::Arc::new(saltern_repository::MemoryRepository::default())
+                };
                 super::$test(&new(), &new());
             }
         )*}
@@ -26,13 +28,13 @@ macro_rules! over_both {
 }
 
 over_both!(
-    a_pack_brings_only_what_is_lacking,
-    half_a_tree_is_never_held,
-    a_clean_up_keeps_exactly_what_is_held,
+    a_pack_contains_only_the_missing_objects,
+    an_incomplete_commit_cannot_be_held,
+    garbage_collection_keeps_exactly_the_held_commits,
     the_first_layer_wins_with_its_mode,
     a_large_file_is_copied_and_not_read,
     crafted_trees_are_refused,
-    what_is_read_behind_links_is_charged_to_the_walk,
+    directories_read_through_links_are_charged_to_the_budget,
     every_name_in_a_link_is_a_step,
 );
 
@@ -42,127 +44,168 @@ fn pack(from: &Shared, want: ObjectId, have: &[ObjectId]) -> Vec<u8> {
     pack
 }
 
-fn a_pack_brings_only_what_is_lacking(here: &Shared, there: &Shared) {
+fn a_pack_contains_only_the_missing_objects(source: &Shared, target: &Shared) {
+    // Two commits share a large file that compresses badly, under different paths.
     let noise = (0..2_000u32)
         .map(|n| ObjectId::of(ObjectKind::Blob, &n.to_be_bytes()).expect("an id").to_string());
     let noise: String = noise.collect();
-    let old = layer_of(here, &[("a/large", &noise), ("motd", "one")]);
-    let new = layer_of(here, &[("renamed/large", &noise), ("motd", "two")]);
-    here.hold(old).expect("held");
-    let whole = pack(here, old, &[]);
-    let rest = pack(here, new, &[old, ObjectId([7; 20])]);
-    assert!(whole.len() > 40_000 && rest.len() < 1_000, "{} and {} bytes", whole.len(), rest.len());
-    for (pack, commit) in [(whole, old), (rest, new)] {
-        there.unpack(&mut &pack[..]).expect("unpacked");
-        there.hold(commit).expect("held");
-        assert_eq!(content(there, commit), content(here, commit));
+    let old = layer_of(source, &[("a/large", &noise), ("motd", "one")]);
+    let new = layer_of(source, &[("renamed/large", &noise), ("motd", "two")]);
+    source.hold(old).expect("held");
+
+    let full_pack = pack(source, old, &[]);
+    let incremental_pack = pack(source, new, &[old, ObjectId([7; 20])]);
+    assert!(
+        full_pack.len() > 40_000 && incremental_pack.len() < 1_000,
+        "{} and {} bytes",
+        full_pack.len(),
+        incremental_pack.len()
+    );
+
+    for (pack, commit) in [(full_pack, old), (incremental_pack, new)] {
+        target.unpack(&mut &pack[..]).expect("unpacked");
+        target.hold(commit).expect("held");
+        assert_eq!(content(target, commit), content(source, commit));
     }
 
-    assert_eq!((there.held(), there.verify()), (Ok([old, new].into()), Ok(())));
+    assert_eq!((target.held(), target.verify()), (Ok([old, new].into()), Ok(())));
 }
 
-fn half_a_tree_is_never_held(here: &Shared, there: &Shared) {
-    let commit = layer_of(here, &[("motd", "one")]);
-    let whole = pack(here, commit, &[]);
-    refused(there.unpack(&mut &whole[..whole.len() - 1]), "");
-    refused(there.write(1, &mut &b"blob 5\0abc"[..]), "stream of objects is malformed");
-    let root = view(here, commit).root();
-    store(there, &here.read(root.files).expect("read"));
-    assert_eq!(layer::from_root(&**there, root), Ok(commit));
-    assert_eq!(there.hold(commit), Err(RepositoryError::Missing(commit)));
+fn an_incomplete_commit_cannot_be_held(source: &Shared, target: &Shared) {
+    let commit = layer_of(source, &[("motd", "one")]);
+    let full_pack = pack(source, commit, &[]);
+    refused(target.unpack(&mut &full_pack[..full_pack.len() - 1]), "");
+    refused(target.write(1, &mut &b"blob 5\0abc"[..]), "stream of objects is malformed");
+
+    // Give the target the commit and its trees, but not the file's blob.
+    let root = view(source, commit).root();
+    store(target, &source.read(root.files).expect("read"));
+    assert_eq!(layer::from_root(&**target, root), Ok(commit));
+    assert_eq!(target.hold(commit), Err(RepositoryError::Missing(commit)));
     assert_eq!(
-        here.hold(root.files),
+        source.hold(root.files),
         Err(RepositoryError::Missing(root.files)),
         "a tree is no commit"
     );
-    assert_eq!((there.held(), there.verify()), (Ok([].into()), Ok(())));
+    assert_eq!((target.held(), target.verify()), (Ok([].into()), Ok(())));
 }
 
-fn a_clean_up_keeps_exactly_what_is_held(here: &Shared, _: &Shared) {
+fn garbage_collection_keeps_exactly_the_held_commits(repository: &Shared, _: &Shared) {
     let [a, b, released, loose] =
-        ["a", "b", "released", "loose"].map(|name| layer_of(here, &[(name, name)]));
-    let revision = overlay(&**here, &[a, b]).expect("made");
-    here.hold(revision).and(here.hold(released)).and(here.release(released)).expect("done");
-    let before = here.size_bytes().expect("a size");
-    here.collect().and(here.collect()).expect("collected");
-    assert_eq!(here.missing(&[a, b, released, loose]), Ok(vec![released, loose]));
-    assert_eq!(content(here, revision), ["a=a", "b=b"]);
-    assert!(here.size_bytes().expect("a size") < before);
+        ["a", "b", "released", "loose"].map(|name| layer_of(repository, &[(name, name)]));
+    let revision = overlay(&**repository, &[a, b]).expect("made");
+    repository
+        .hold(revision)
+        .and(repository.hold(released))
+        .and(repository.release(released))
+        .expect("done");
+    let before = repository.size_bytes().expect("a size");
 
-    here.release(revision).and(here.collect()).and(here.verify()).expect("emptied");
-    here.hold(layer_of(here, &[("a", "a")])).and(here.reset()).expect("thrown away");
-    assert_eq!((here.held(), here.read(a)), (Ok([].into()), Err(RepositoryError::Missing(a))));
+    repository.collect().and(repository.collect()).expect("collected");
+    assert_eq!(repository.missing(&[a, b, released, loose]), Ok(vec![released, loose]));
+    assert_eq!(content(repository, revision), ["a=a", "b=b"]);
+    assert!(repository.size_bytes().expect("a size") < before);
+
+    repository
+        .release(revision)
+        .and(repository.collect())
+        .and(repository.verify())
+        .expect("emptied");
+    repository
+        .hold(layer_of(repository, &[("a", "a")]))
+        .and(repository.reset())
+        .expect("thrown away");
+    assert_eq!(
+        (repository.held(), repository.read(a)),
+        (Ok([].into()), Err(RepositoryError::Missing(a)))
+    );
 }
 
-fn the_first_layer_wins_with_its_mode(here: &Shared, _: &Shared) {
+fn the_first_layer_wins_with_its_mode(repository: &Shared, _: &Shared) {
     let private =
         |paths: &[&str]| Modes(paths.iter().map(|path| ((*path).to_owned(), 0o600)).collect());
-    let first = layer_of(here, &[("web/a", "1"), ("file", "1"), ("folder/a", "1")]);
+    let first = layer_of(repository, &[("web/a", "1"), ("file", "1"), ("folder/a", "1")]);
     let paths = ["web/a", "web/b", "file/a", "folder", "own/deep/a"];
-    let files = view(here, layer_of(here, &paths.map(|path| (path, "2")))).root().files;
+    let files = view(repository, layer_of(repository, &paths.map(|path| (path, "2")))).root().files;
     let second = layer::from_root(
-        &**here,
-        Root { files, modes: Some(store(here, &private(&paths).to_object())) },
+        &**repository,
+        Root { files, modes: Some(store(repository, &private(&paths).to_object())) },
     );
-    let revision = overlay(&**here, &[first, second.expect("made")]).expect("made");
+
+    let revision = overlay(&**repository, &[first, second.expect("made")]).expect("made");
     assert_eq!(
-        content(here, revision),
+        content(repository, revision),
         ["file=1", "folder/a=1", "own/deep/a=2", "web/a=1", "web/b=2"]
     );
-    assert_eq!(view(here, revision).modes(), Ok(private(&["own/deep/a", "web/b"])));
+    assert_eq!(view(repository, revision).modes(), Ok(private(&["own/deep/a", "web/b"])));
 }
 
-fn a_large_file_is_copied_and_not_read(here: &Shared, _: &Shared) {
+fn a_large_file_is_copied_and_not_read(repository: &Shared, _: &Shared) {
     let file = Object { kind: ObjectKind::Blob, content: vec![7; OBJECT_BYTES_MAX as usize + 1] };
-    let id = store(here, &file);
+    let id = store(repository, &file);
     let mut copy = Vec::new();
-    refused(here.read(id), "are parsed: split it");
-    here.copy(id, &mut copy).expect("copied");
+    refused(repository.read(id), "are parsed: split it");
+    repository.copy(id, &mut copy).expect("copied");
     assert!(copy == file.content);
 }
 
-fn crafted_trees_are_refused(here: &Shared, _: &Shared) {
+fn crafted_trees_are_refused(repository: &Shared, _: &Shared) {
     let dir = |names: &[String], entry| {
         let tree = Tree { entries: names.iter().map(|name| (name.clone(), entry)).collect() };
-        Entry { kind: EntryKind::Directory, id: store(here, &tree.to_object()) }
+        Entry { kind: EntryKind::Directory, id: store(repository, &tree.to_object()) }
     };
     let check = |top: Entry| {
-        layer::check(&view(here, layer::from_root(&**here, Root { files: top.id, modes: None })?))
+        layer::check(&view(
+            repository,
+            layer::from_root(&**repository, Root { files: top.id, modes: None })?,
+        ))
     };
     let file = Entry {
         kind: EntryKind::File,
-        id: store(here, &Object { kind: ObjectKind::Blob, content: vec![0; 2 << 20] }),
+        id: store(repository, &Object { kind: ObjectKind::Blob, content: vec![0; 2 << 20] }),
     };
     let hundred: Vec<_> = (0..100).map(|n| n.to_string()).collect();
+
+    // A few small objects describe a huge tree: each level lists the level below under every name.
     let nested = |names: &[String], depth| (0..depth).fold(file, |inner, _| dir(names, inner));
     refused(check(nested(&hundred, 6)), "more than 100000 files");
     refused(check(nested(&hundred, 2)), "more than 10 GiB");
     let long: Vec<_> = (0..200).map(|n| format!("{n:0255}")).collect();
     refused(check(nested(&long, 2)), "the paths of the tree have more than 8 MiB");
     refused(check(nested(&["x".repeat(255)], 5)), "a path may have 64 names and 1024 bytes");
-    for (name, words) in
+
+    // These names are not allowed in a tree.
+    for (name, expected) in
         [("..", "leads out"), ("a/b", "leads out"), (".GIT", "reserved"), ("a\nb", "line break")]
     {
-        refused(check(nested(&[name.into()], 1)), words);
+        refused(check(nested(&[name.into()], 1)), expected);
     }
 
     refused(
         check(dir(&["link".into()], Entry { kind: EntryKind::Link, ..file })),
         "link: a file is malformed",
     );
-    let modes = store(here, &Object { kind: ObjectKind::Blob, content: b"0 a\n".repeat(100_001) });
+
+    // The list of modes has more lines than a tree may have files.
+    let modes =
+        store(repository, &Object { kind: ObjectKind::Blob, content: b"0 a\n".repeat(100_001) });
     let root = Root { files: nested(&hundred, 1).id, modes: Some(modes) };
-    refused(layer::from_root(&**here, root), "the list of modes is longer than a tree can be");
+    refused(
+        layer::from_root(&**repository, root),
+        "the list of modes is longer than a tree can be",
+    );
 }
 
-fn what_is_read_behind_links_is_charged_to_the_walk(here: &Shared, _: &Shared) {
-    let blob =
-        |text: String| store(here, &Object { kind: ObjectKind::Blob, content: text.into_bytes() });
-    let dir = |tree: Tree| Entry { kind: EntryKind::Directory, id: store(here, &tree.to_object()) };
+fn directories_read_through_links_are_charged_to_the_budget(repository: &Shared, _: &Shared) {
+    let blob = |text: String| {
+        store(repository, &Object { kind: ObjectKind::Blob, content: text.into_bytes() })
+    };
+    let dir =
+        |tree: Tree| Entry { kind: EntryKind::Directory, id: store(repository, &tree.to_object()) };
     let file = Entry { kind: EntryKind::File, id: blob(String::new()) };
 
-    // Only `served` is imported. Its links look into directories of 6 MB each, and find nothing
-    // there.
+    // Only `served` is imported. Its symlinks are dangling, but resolving each reads a directory of
+    // 6 MB.
     let mut top = Tree::default();
     let mut served = Tree::default();
     for name in ["a", "b", "c"] {
@@ -177,28 +220,37 @@ fn what_is_read_behind_links_is_charged_to_the_walk(here: &Shared, _: &Shared) {
 
     top.entries.insert("served".into(), dir(served));
     let commit = store(
-        here,
+        repository,
         &Commit { tree: dir(top).id, parents: Vec::new(), subject: "a".into() }.to_object(),
     );
 
-    let imported =
-        layer::from_commit(here, commit, layer::Import { root: "served", ..Default::default() });
+    let imported = layer::from_commit(
+        repository,
+        commit,
+        layer::Import { root: "served", ..Default::default() },
+    );
 
     refused(imported, "the directories and links of the tree have more than 16 MiB");
 }
 
-fn every_name_in_a_link_is_a_step(here: &Shared, _: &Shared) {
+fn every_name_in_a_link_is_a_step(repository: &Shared, _: &Shared) {
     let target = Object {
         kind: ObjectKind::Blob,
         content: format!(".{}absent", "/".repeat(1_000)).into_bytes(),
     };
-    let link = Entry { kind: EntryKind::Link, id: store(here, &target) };
+    let link = Entry { kind: EntryKind::Link, id: store(repository, &target) };
     let tree = Tree { entries: (0..2_500).map(|number| (number.to_string(), link)).collect() };
-    let commit =
-        Commit { tree: store(here, &tree.to_object()), parents: Vec::new(), subject: "a".into() };
+    let commit = Commit {
+        tree: store(repository, &tree.to_object()),
+        parents: Vec::new(),
+        subject: "a".into(),
+    };
 
-    let imported =
-        layer::from_commit(here, store(here, &commit.to_object()), layer::Import::default());
+    let imported = layer::from_commit(
+        repository,
+        store(repository, &commit.to_object()),
+        layer::Import::default(),
+    );
 
     refused(imported, "steps: replace some links by files");
 }

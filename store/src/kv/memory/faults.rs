@@ -1,5 +1,5 @@
-//! What goes wrong with the disk of a simulated machine: lost power, torn ends, flipped bits,
-//! refused writes, older copies.
+//! Fault injection for a simulated disk: power cuts, torn writes, flipped bits, failing writes,
+//! hanging syncs and restored older copies.
 
 use super::{Disk, File, Instance, MemoryEngine};
 use crate::kv::Table;
@@ -8,12 +8,12 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// A disk that hangs for a while.
+/// A switch that blocks a simulated disk's syncs while it is on.
 #[derive(Default)]
 pub(super) struct Hung(Mutex<bool>, Condvar);
 
 impl Hung {
-    /// Returns once the disk answers.
+    /// Blocks for as long as the disk is hanging.
     pub(super) fn wait(&self) {
         let mut hangs = self.0.lock();
         self.1.wait_while(&mut hangs, |hangs| *hangs);
@@ -25,7 +25,7 @@ impl Hung {
     }
 }
 
-/// Ends with the hanging of a disk.
+/// A guard that keeps a simulated disk's syncs blocked until it is dropped.
 #[must_use]
 pub struct Hanging(Arc<Hung>);
 
@@ -36,40 +36,42 @@ impl Drop for Hanging {
 }
 
 impl MemoryEngine {
-    /// No sync of an instance returns until what this returns is dropped.
+    /// Blocks every sync of an instance on this disk until the returned guard is dropped.
     pub fn hang(&self) -> Hanging {
         self.hung.set(true);
         Hanging(Arc::clone(&self.hung))
     }
 
-    /// Cuts the power: what was not durable is gone, everything that was open is closed, and
-    /// handles from before fail.
+    /// Simulates a power cut. Data that was not durable is lost, all instances are closed, and
+    /// handles opened before the crash fail from now on.
     pub fn crash(&self) {
         self.crash_torn(&mut |_| 0);
     }
 
-    /// The same, but of what was not durable a beginning stays: `keep` is given how much there is
-    /// of something, batches of an instance or bytes at the end of a file, and says how much of it
-    /// is on the disk.
+    /// Simulates a power cut in which a prefix of the unsynced data survives.
+    ///
+    /// `keep` is called with the number of unsynced batches of each instance, and with the number
+    /// of unsynced bytes appended to each file. It returns how many of them survive.
     pub fn crash_torn(&self, keep: &mut dyn FnMut(usize) -> usize) {
         let mut disk = self.disk.lock();
         disk.boot += 1;
         disk.refusing = None;
 
+        // Roll each instance back to its durable rows, then replay the surviving batches.
         for instance in disk.instances.values_mut() {
             let unsynced = std::mem::take(&mut instance.unsynced);
             instance.visible = instance.durable.clone();
             instance.dirty.clear();
             let kept = if unsynced.is_empty() { 0 } else { keep(unsynced.len()) };
-            unsynced
-                .into_iter()
-                .take(kept)
-                .flat_map(|batch| batch.ops)
-                .for_each(|op| instance.apply(op));
+            for op in unsynced.into_iter().take(kept).flat_map(|batch| batch.ops) {
+                instance.apply(op);
+            }
             instance.persist();
             instance.open = false;
         }
 
+        // Each file keeps a prefix of its appended bytes and loses unsynced overwrites. A file that
+        // was never synced disappears if none of its bytes survive.
         disk.files.retain(|_, file| {
             let appended = match &file.durable {
                 Some(bytes) if file.bytes.starts_with(bytes) => file.bytes.len() - bytes.len(),
@@ -87,6 +89,7 @@ impl MemoryEngine {
             true
         });
 
+        // Undo the renames whose directory was not synced, newest first.
         for (path, before) in std::mem::take(&mut disk.unsynced_names).into_iter().rev() {
             match before {
                 Some(file) => drop(disk.files.insert(path, file)),
@@ -95,13 +98,15 @@ impl MemoryEngine {
         }
     }
 
-    /// Time has passed: names that were never synced have reached the disk by themselves.
+    /// Makes all unsynced renames durable, as a real file system does after some time.
     pub fn settle_names(&self) {
         self.disk.lock().unsynced_names.clear();
     }
 
-    /// Flips a bit of the log in `dir`, in the entry `back` places before the last one. Opening the
-    /// log then reports corruption, as with the real engine. False if there is no such entry.
+    /// Flips a bit in a durable entry of the log in `dir`. `back` counts from the end, so 0 is the
+    /// last entry. Opening the log then reports corruption, as it does with RocksDB.
+    ///
+    /// Returns `false` if there is no such entry.
     pub fn rot(&self, dir: &Path, back: usize) -> bool {
         let mut disk = self.disk.lock();
         let Some(instance) = disk.instances.get_mut(dir) else { return false };
@@ -112,30 +117,31 @@ impl MemoryEngine {
         is_found
     }
 
-    /// Every write and sync fails with an error of this kind until the machine crashes.
+    /// Makes every write and sync fail with an error of this kind, until the next crash.
     pub fn fail_writes(&self, kind: io::ErrorKind) {
         self.disk.lock().refusing = Some(kind);
     }
 
-    /// A second disk with what is durable on this one.
+    /// Returns an independent disk that holds a copy of this disk's durable data.
     pub fn copy(&self) -> Self {
         let disk = self.disk.lock();
-        let instance = |from: &Instance| Instance {
+        let copy_instance = |from: &Instance| Instance {
             visible: from.durable.clone(),
             durable: from.durable.clone(),
             ..Instance::default()
         };
 
-        let file = |from: &File| {
+        let copy_file = |from: &File| {
             from.durable.clone().map(|bytes| File { durable: Some(bytes.clone()), bytes })
         };
-        let files = disk.files.iter().filter_map(|(path, from)| Some((path.clone(), file(from)?)));
+        let files =
+            disk.files.iter().filter_map(|(path, from)| Some((path.clone(), copy_file(from)?)));
         let copy = Disk {
             boot: 0,
             instances: disk
                 .instances
                 .iter()
-                .map(|(path, from)| (path.clone(), instance(from)))
+                .map(|(path, from)| (path.clone(), copy_instance(from)))
                 .collect(),
             files: files.collect(),
             dirs: disk.dirs.clone(),
@@ -145,16 +151,20 @@ impl MemoryEngine {
         Self { disk: Arc::new(Mutex::new(copy)), hung: Arc::default() }
     }
 
-    /// Puts everything at and below `path` back to what `older` holds there: a copy that was
-    /// restored, or a disk that has lost its newest writes. Nothing may be open there.
+    /// Reverts everything at and below `path` to the durable content of the disk `older`. This
+    /// simulates restoring an old copy, or a disk that has lost its newest writes.
+    ///
+    /// No instance or file below `path` may be open.
     pub fn put_back(&self, path: &Path, older: &Self) {
         let Disk { instances, files, dirs, .. } = std::mem::take(&mut *older.copy().disk.lock());
         let mut disk = self.disk.lock();
-        disk.instances.retain(|found, _| !found.starts_with(path));
-        disk.files.retain(|found, _| !found.starts_with(path));
-        disk.instances.extend(instances.into_iter().filter(|(found, _)| found.starts_with(path)));
-        disk.files.extend(files.into_iter().filter(|(found, _)| found.starts_with(path)));
-        disk.dirs.extend(dirs.into_iter().filter(|found| found.starts_with(path)));
+        disk.instances.retain(|stored_path, _| !stored_path.starts_with(path));
+        disk.files.retain(|stored_path, _| !stored_path.starts_with(path));
+        disk.instances
+            .extend(instances.into_iter().filter(|(stored_path, _)| stored_path.starts_with(path)));
+        disk.files
+            .extend(files.into_iter().filter(|(stored_path, _)| stored_path.starts_with(path)));
+        disk.dirs.extend(dirs.into_iter().filter(|stored_path| stored_path.starts_with(path)));
     }
 }
 
@@ -166,6 +176,7 @@ mod tests {
     use crate::table::log_key;
     use std::path::PathBuf;
 
+    /// Opens a log instance and writes the entries 1 to `rows` without syncing.
     fn open(engine: &MemoryEngine, rows: u8) -> (PathBuf, Arc<dyn Kv>) {
         let dir = PathBuf::from("/m/log");
         let kv = engine.open_log(&dir).expect("opens");
@@ -181,6 +192,7 @@ mod tests {
         kv.write(batch)
     }
 
+    /// Returns the indexes from 1 to 9 for which the log has an entry.
     fn held(kv: &dyn Kv) -> Vec<u8> {
         (1..=9)
             .filter(|row| kv.get(Table::Log, &log_key(u64::from(*row))).expect("read").is_some())
@@ -199,9 +211,9 @@ mod tests {
 
             engine.append_file(&dir.join("piece"), b"abc").expect("appended");
             engine.crash_torn(&mut |_| kept);
-            let again = engine.open_log(&dir).expect("opens");
+            let reopened = engine.open_log(&dir).expect("opens");
             assert_eq!(
-                held(again.as_ref()),
+                held(reopened.as_ref()),
                 (1..=2 + u8::try_from(kept).expect("few")).collect::<Vec<_>>()
             );
 
@@ -222,8 +234,8 @@ mod tests {
         let _bug = saltern_wire::testing::planted::choose(Some(
             saltern_wire::testing::planted::Planted::DefaultWalRecovery,
         ));
-        let again = engine.open_log(&dir).expect("the default recovery says nothing");
-        assert_eq!(held(again.as_ref()), [1, 2], "and drops what was behind it");
+        let reopened = engine.open_log(&dir).expect("the default recovery says nothing");
+        assert_eq!(held(reopened.as_ref()), [1, 2], "and drops what was behind it");
     }
 
     #[test]
@@ -236,8 +248,8 @@ mod tests {
 
         engine.crash();
         let _ = dir.clone();
-        let again = engine.open_log(&dir).expect("opens");
-        put(again.as_ref(), 3).expect("written");
-        assert_eq!(held(again.as_ref()), [3]);
+        let reopened = engine.open_log(&dir).expect("opens");
+        put(reopened.as_ref(), 3).expect("written");
+        assert_eq!(held(reopened.as_ref()), [3]);
     }
 }

@@ -1,18 +1,21 @@
-//! An engine in memory, for the simulation and for the tests of every crate above.
+//! An in-memory storage engine, for the simulation and for the tests of dependent crates.
 //!
-//! One [`MemoryEngine`] is one machine's disk: clones share it, and it outlives whatever was opened
-//! on it. It keeps what is visible and what is durable apart, so that [`MemoryEngine::crash`] loses
-//! exactly what a power cut may lose: writes of a log instance since its last sync, of a state
-//! instance since its last flush, bytes of files that were appended or overwritten since their last
-//! sync. Renames, removals and replaced files are durable at once, as they are on a real disk with
-//! the fsyncs that [`super::disk`] performs. What was not durable is lost whole, or
-//! [`MemoryEngine::crash_torn`] keeps a beginning of it, as an engine may that has written some of
-//! it out by itself.
+//! A [`MemoryEngine`] models one machine's disk. Its clones share that disk, and the disk outlives
+//! the instances opened on it. The engine tracks visible and durable data separately, so that
+//! [`MemoryEngine::crash`] loses exactly what a power cut may lose:
 //!
-//! Disks have faults of their own: [`MemoryEngine::rot`] flips a bit in a log,
-//! [`MemoryEngine::fail_writes`] refuses writes, [`MemoryEngine::hang`] lets syncs wait.
+//! - writes to a log instance since its last sync,
+//! - writes to a state instance since its last flush,
+//! - bytes appended to or overwritten in a file since its last sync.
 //!
-//! It has no threads and no order but that of the calls: the same calls give the same bytes.
+//! Renames, removals and file replacements are durable immediately, as they are on a real disk with
+//! the fsyncs that [`super::disk`] performs. [`MemoryEngine::crash_torn`] keeps a prefix of the
+//! unsynced data, like a real engine that had already written some of it in the background.
+//!
+//! Tests can also inject disk faults. [`MemoryEngine::rot`] flips a bit in a log,
+//! [`MemoryEngine::fail_writes`] makes writes fail, and [`MemoryEngine::hang`] blocks syncs.
+//!
+//! The engine is deterministic. It has no threads, and the same calls produce the same bytes.
 
 mod faults;
 
@@ -29,13 +32,13 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Rows that are copied out at a time while visiting, so that the disk is not locked while the
-/// visitor runs.
+/// The number of rows that a scan copies at a time. Scans work on copies so that the disk is not
+/// locked while their callback runs.
 const VISIT_ROWS: usize = 64;
-/// The one file of a checkpoint.
+/// The name of the single file that makes up a checkpoint.
 const DUMP: &str = "tables";
 
-/// One machine's disk. Cloning it gives another handle on the same disk.
+/// A storage engine that simulates one machine's disk in memory. Clones share the same disk.
 #[derive(Clone, Default)]
 pub struct MemoryEngine {
     disk: Arc<Mutex<Disk>>,
@@ -44,39 +47,44 @@ pub struct MemoryEngine {
 
 type Rows = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
+/// The contents of a simulated disk, and its injected faults.
 #[derive(Default)]
 struct Disk {
-    /// Rises with every crash: handles of an earlier one are dead.
+    /// The number of crashes so far. Handles that were opened before the latest crash fail.
     boot: u64,
     instances: BTreeMap<PathBuf, Instance>,
     files: BTreeMap<PathBuf, File>,
     dirs: BTreeSet<PathBuf>,
-    /// What names stood for before they were changed, where the directory was not synced after
-    /// that: a crash brings it back.
+    /// The undo list for renames whose directory was not synced. Each item is a path and the file
+    /// that was there before, if any. A crash restores these files.
     unsynced_names: Vec<(PathBuf, Option<File>)>,
-    /// What every write fails with.
+    /// The injected error with which writes fail, if any.
     refusing: Option<io::ErrorKind>,
 }
 
+/// A simulated database, with the rows that readers see and the rows that survive a crash.
 #[derive(Default)]
 struct Instance {
     visible: Rows,
     durable: Rows,
-    /// Keys that may differ between the two.
+    /// The keys whose rows may differ between `visible` and `durable`.
     dirty: BTreeSet<(Table, Vec<u8>)>,
-    /// Batches that are not durable, in order.
+    /// The batches that are not yet durable, oldest first.
     unsynced: Vec<Batch>,
-    /// The log has a flipped bit in the row of this index.
+    /// The key of the log entry that has an injected bit flip, if any.
     rotten: Option<Vec<u8>>,
     open: bool,
 }
 
+/// A simulated plain file.
 #[derive(Clone, Default)]
 struct File {
     bytes: Vec<u8>,
+    /// The content that survives a crash, or `None` if the file has never been synced.
     durable: Option<Vec<u8>>,
 }
 
+/// A handle to an open instance on a simulated disk.
 struct MemoryKv {
     disk: Arc<Mutex<Disk>>,
     hung: Arc<Hung>,
@@ -86,15 +94,17 @@ struct MemoryKv {
 }
 
 impl MemoryEngine {
-    /// A machine with an empty disk.
+    /// Creates an engine with an empty disk.
     pub fn new() -> Self {
         Self::default()
     }
 
+    /// Opens the instance in `dir`, creating it if necessary.
     fn open(&self, dir: &Path, kind: Kind) -> Result<Arc<dyn Kv>, StoreError> {
         let mut disk = self.disk.lock();
         let boot = disk.boot;
 
+        // A new instance starts from the checkpoint in its directory, or else is empty.
         if !disk.instances.contains_key(dir) {
             let visible = match disk.files.get(&dir.join(DUMP)) {
                 Some(dump) => undump(dir, &dump.bytes)?,
@@ -113,7 +123,8 @@ impl MemoryEngine {
             return Err(StoreError::Locked { path: dir.into() });
         }
 
-        if let Some(rotten) = instance.rotten.clone() {
+        // A flipped bit in the log is reported as corruption.
+        if let Some(corrupt_key) = instance.rotten.clone() {
             if !planted::is(Planted::DefaultWalRecovery) {
                 return Err(StoreError::corrupt(
                     format!("the log in {}", dir.display()),
@@ -121,8 +132,10 @@ impl MemoryEngine {
                 ));
             }
 
+            // The planted bug imitates RocksDB's default recovery, which silently drops the damaged
+            // entry and all later ones.
             instance.rotten = None;
-            instance.apply(Op::DeleteRange(Table::Log, rotten, vec![u8::MAX]));
+            instance.apply(Op::DeleteRange(Table::Log, corrupt_key, vec![u8::MAX]));
             instance.persist();
         }
 
@@ -146,7 +159,7 @@ fn crashed(doing: &'static str, path: &Path) -> StoreError {
     StoreError::Engine { doing, path: path.into(), cause }
 }
 
-/// What the system says of a disk that takes no writes.
+/// Returns the error that the operating system would report for a full or faulty disk.
 fn refused(doing: &'static str, path: &Path, kind: io::ErrorKind) -> StoreError {
     let cause = if kind == io::ErrorKind::StorageFull {
         "No space left on device"
@@ -156,7 +169,8 @@ fn refused(doing: &'static str, path: &Path, kind: io::ErrorKind) -> StoreError 
     StoreError::file(doing, path, &io::Error::new(kind, cause))
 }
 
-/// Rows as `table name, key, value`, each with its length before it.
+/// Encodes rows as a checkpoint file. Each row is its table name, key and value, and each of these
+/// fields is prefixed with its length.
 fn dump(rows: &Rows) -> Vec<u8> {
     let mut out = Vec::new();
     for ((table, key), value) in rows {
@@ -168,32 +182,35 @@ fn dump(rows: &Rows) -> Vec<u8> {
     out
 }
 
+/// Decodes a checkpoint file. Fails with [`StoreError::Corrupt`] if the file is truncated or names
+/// an unknown table.
 fn undump(dir: &Path, mut bytes: &[u8]) -> Result<Rows, StoreError> {
-    let torn = || {
+    let truncated = || {
         StoreError::corrupt(
             format!("the checkpoint in {}", dir.display()),
             "it ends in the middle of a row",
         )
     };
 
-    let mut field = || -> Result<Option<Vec<u8>>, StoreError> {
+    // Reads one length-prefixed field, or returns `None` at the end of the file.
+    let mut next_field = || -> Result<Option<Vec<u8>>, StoreError> {
         let Some((len, rest)) = bytes.split_first_chunk::<8>() else {
-            return if bytes.is_empty() { Ok(None) } else { Err(torn()) };
+            return if bytes.is_empty() { Ok(None) } else { Err(truncated()) };
         };
-        let len = usize::try_from(u64::from_be_bytes(*len)).map_err(|_| torn())?;
-        let (value, rest) = rest.split_at_checked(len).ok_or_else(torn)?;
+        let len = usize::try_from(u64::from_be_bytes(*len)).map_err(|_| truncated())?;
+        let (value, rest) = rest.split_at_checked(len).ok_or_else(truncated)?;
         bytes = rest;
         Ok(Some(value.to_vec()))
     };
 
     let mut rows = Rows::new();
-    while let Some(name) = field()? {
-        let key = field()?.ok_or_else(torn)?;
-        let value = field()?.ok_or_else(torn)?;
+    while let Some(name) = next_field()? {
+        let key = next_field()?.ok_or_else(truncated)?;
+        let value = next_field()?.ok_or_else(truncated)?;
         let table = Table::OF_STATE
             .iter()
             .find(|table| table.name().as_bytes() == name)
-            .ok_or_else(torn)?;
+            .ok_or_else(truncated)?;
         rows.insert((*table, key), value);
     }
 
@@ -201,6 +218,7 @@ fn undump(dir: &Path, mut bytes: &[u8]) -> Result<Rows, StoreError> {
 }
 
 impl Instance {
+    /// Applies `op` to the visible rows, without making it durable.
     fn apply(&mut self, op: Op) {
         match op {
             Op::Put(table, key, value) => {
@@ -216,12 +234,12 @@ impl Instance {
                     return;
                 }
 
-                let gone: Vec<_> = self
+                let deleted_keys: Vec<_> = self
                     .visible
                     .range((table, start)..(table, end))
                     .map(|(key, _)| key.clone())
                     .collect();
-                for key in gone {
+                for key in deleted_keys {
                     self.visible.remove(&key);
                     self.dirty.insert(key);
                 }
@@ -229,10 +247,12 @@ impl Instance {
         }
     }
 
+    /// Returns the total size of the durable keys and values, in bytes.
     fn bytes(&self) -> u64 {
         self.durable.iter().map(|((_, key), value)| (key.len() + value.len()) as u64).sum()
     }
 
+    /// Makes all visible rows durable.
     fn persist(&mut self) {
         self.unsynced.clear();
         for key in std::mem::take(&mut self.dirty) {
@@ -243,7 +263,8 @@ impl Instance {
         }
     }
 
-    /// The next rows of `span` behind `after`.
+    /// Returns the next page of a scan: up to [`VISIT_ROWS`] rows of `span`, in the order
+    /// `direction`. `after` is the last key of the previous page, if there was one.
     fn page(
         &self,
         table: Table,
@@ -256,12 +277,15 @@ impl Instance {
             Some(end) => Bound::Excluded((table, end.clone())),
             None => Bound::Unbounded,
         };
+
+        // Narrow the range to the keys that the scan has not reached yet.
         match (direction, after) {
             (Direction::Forward, Some(key)) => low = Bound::Excluded((table, key.to_vec())),
             (Direction::Backward, Some(key)) => high = Bound::Excluded((table, key.to_vec())),
             (Direction::Forward | Direction::Backward, None) => {}
         }
 
+        // `BTreeMap::range` panics on a reversed range.
         if let (Bound::Included(start) | Bound::Excluded(start), Bound::Excluded(end)) =
             (&low, &high)
             && start >= end
@@ -273,15 +297,15 @@ impl Instance {
         let copy = |((_, key), value): (&(Table, Vec<u8>), &Vec<u8>)| (key.clone(), value.clone());
         match direction {
             Direction::Forward => rows
-                .take_while(|((found, _), _)| *found == table)
+                .take_while(|((row_table, _), _)| *row_table == table)
                 .take(VISIT_ROWS)
                 .map(copy)
                 .collect(),
-            // Without an upper bound there are rows of later tables behind ours.
+            // Without an upper bound, the range also includes the rows of later tables.
             Direction::Backward => rows
                 .rev()
-                .skip_while(|((found, _), _)| *found != table)
-                .take_while(|((found, _), _)| *found == table)
+                .skip_while(|((row_table, _), _)| *row_table != table)
+                .take_while(|((row_table, _), _)| *row_table == table)
                 .take(VISIT_ROWS)
                 .map(copy)
                 .collect(),
@@ -290,21 +314,22 @@ impl Instance {
 }
 
 impl MemoryKv {
-    /// The same for what changes something, unless the disk refuses that.
+    /// Runs `work`, which writes to the instance. Fails if a write error has been injected, if the
+    /// machine has crashed since the instance was opened, or if the instance was removed.
     fn change<T>(
         &self,
         doing: &'static str,
         work: impl FnOnce(&mut Instance) -> T,
     ) -> Result<T, StoreError> {
-        let refusing = self.disk.lock().refusing;
-        match refusing {
+        let write_error = self.disk.lock().refusing;
+        match write_error {
             Some(kind) => Err(refused(doing, &self.path, kind)),
             None => self.with(doing, work),
         }
     }
 
-    /// Runs `work` on the instance, unless the machine has crashed or the directory is gone since
-    /// it was opened.
+    /// Runs `work` on the instance. Fails if the machine has crashed since the instance was opened,
+    /// or if the instance was removed.
     fn with<T>(
         &self,
         doing: &'static str,
@@ -318,7 +343,7 @@ impl MemoryKv {
     }
 }
 
-/// A file that is overwritten in place.
+/// A [`FixedFile`] on a simulated disk: an open file that is overwritten in place.
 struct MemoryFile {
     disk: Arc<Mutex<Disk>>,
     path: PathBuf,
@@ -326,6 +351,8 @@ struct MemoryFile {
 }
 
 impl MemoryFile {
+    /// Runs `work` on the file. Fails if the machine has crashed since the file was opened, or if
+    /// the file was removed.
     fn with<T>(
         &self,
         doing: &'static str,
@@ -347,8 +374,8 @@ impl FixedFile for MemoryFile {
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
         let start = cast::saturating::<usize>(offset);
         let fits = self.with("overwriting a file", |file| {
-            let place = file.bytes.get_mut(start..start.saturating_add(bytes.len()))?;
-            place.copy_from_slice(bytes);
+            let target = file.bytes.get_mut(start..start.saturating_add(bytes.len()))?;
+            target.copy_from_slice(bytes);
             Some(())
         })?;
         fits.ok_or_else(|| {
@@ -372,7 +399,7 @@ impl Drop for MemoryKv {
     }
 }
 
-/// What an instance held when it was opened for reading.
+/// A read-only copy of an instance's rows, taken when the instance was opened read-only.
 struct Frozen {
     instance: Instance,
     path: PathBuf,
@@ -424,7 +451,8 @@ impl Kv for Frozen {
     }
 }
 
-/// Visits what `page` gives for the key behind which it begins.
+/// Calls `visit` with each row of a paged scan. `page` receives the last key of the previous page
+/// (`None` at first) and returns the next rows.
 fn visit_pages(
     mut page: impl FnMut(Option<&[u8]>) -> Result<Vec<super::Row>, StoreError>,
     visit: Visit<'_>,
@@ -484,7 +512,7 @@ impl Kv for MemoryKv {
     }
 
     fn compact(&self, _table: Table, _span: &Span) -> Result<(), StoreError> {
-        // What was removed takes nothing here.
+        // Deleted rows take no space in memory, so there is nothing to compact.
         self.with("compacting", |_| ())
     }
 
@@ -648,9 +676,9 @@ impl Engine for MemoryEngine {
 
     fn remove(&self, path: &Path) -> Result<(), StoreError> {
         let mut disk = self.disk.lock();
-        disk.files.retain(|found, _| !found.starts_with(path));
-        disk.instances.retain(|found, _| !found.starts_with(path));
-        disk.dirs.retain(|found| !found.starts_with(path));
+        disk.files.retain(|existing, _| !existing.starts_with(path));
+        disk.instances.retain(|existing, _| !existing.starts_with(path));
+        disk.dirs.retain(|existing| !existing.starts_with(path));
         Ok(())
     }
 }
