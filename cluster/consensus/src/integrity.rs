@@ -1,18 +1,19 @@
-//! Compares this master's state with those of the others, by the hash that it has at entries which
-//! all of them have applied.
+//! Detects replicas that have diverged. Each master hashes its tables at certain log entries, and
+//! compares these hashes with the ones that its peers report in their probe responses.
 //!
 //! ```text
-//!   probe ─▶ the other's checks (entry, hash) ─▶ same entry, same hash?  yes ─▶ nothing
-//!                                                no, and a majority of the voters agrees on another one ─▶ this master stops
-//!                                                no, and there is no majority ─▶ no master stops, each logs an error
+//!   same hash at the same entry?
+//!     yes                                          ─▶ nothing happens
+//!     no, and a majority agrees on another hash    ─▶ this master stops
+//!     no, and there is no majority                 ─▶ no master stops, each logs an error
 //! ```
 //!
-//! **Invariants.** A master judges itself only. It stops only if more than half of the voters hold
-//! one and the same other hash at the same entry: the odd one out, never two of a pair. What stops
-//! is quarantined like any other data that is not what was written, and rejoins under a fresh id.
+//! A master only ever judges itself. It stops only if more than half of the voters share one other
+//! hash at the same entry. So an outlier stops, but neither master of a pair does, because there is
+//! no way to tell which is right. A master that stops is quarantined, as for any other corruption,
+//! and rejoins under a fresh id.
 //!
-//! **It refuses** to guess which of two is right, and to count a master that does not vote or does
-//! not answer.
+//! Learners and masters that do not respond do not count toward a majority.
 
 use crate::handle::Consensus;
 use saltern_store::Check;
@@ -20,38 +21,42 @@ use saltern_wire::MasterId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Pause between two comparisons: probes bring something new about as often.
+/// The interval between two comparisons. Probes deliver new hashes about as often.
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
 
-/// What the hashes say about this master.
+/// The result of comparing this master's state hashes with those of its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
-    /// Nothing was found that differs.
+    /// No peer differs, or the majority is on this master's side.
     Agrees,
-    /// A majority holds another hash.
+    /// A majority of the voters shares a different hash, so this master has diverged.
     Odd {
-        /// At which entry.
+        /// The index of the log entry at which the hashes differ.
         index: u64,
-        /// Who agrees on it.
+        /// The masters that agree on the other hash.
         majority: Vec<MasterId>,
     },
-    /// A peer holds another hash, and no majority tells which is right.
+    /// A peer has a different hash, and no majority shows which one is right.
     Split {
-        /// At which entry.
+        /// The index of the log entry at which the hashes differ.
         index: u64,
-        /// Who differs from this master.
+        /// The masters whose hash differs from this master's.
         others: Vec<MasterId>,
     },
 }
 
-/// Compares, while the master runs.
+/// Runs the background task that periodically compares this master's state hashes with its peers'.
+///
+/// If a majority disagrees with this master, marks the tables as corrupt and returns. A
+/// disagreement without a majority is logged and recorded once for each log entry.
 pub async fn compare_all(consensus: Consensus) {
-    let mut told = None;
+    let mut last_logged_split = None;
     loop {
         consensus.next_period(COMPARE_EVERY).await;
         let voters = consensus.group().leader_state().voters;
-        let own = consensus.tables().checks();
-        match find(consensus.id(), &own, &consensus.checks_of_others(), &voters) {
+        let own_checks = consensus.tables().checks();
+
+        match find(consensus.id(), &own_checks, &consensus.checks_of_others(), &voters) {
             Finding::Agrees => {}
             Finding::Odd { index, majority } => {
                 let names: Vec<String> = majority.iter().map(|master| master.to_string()).collect();
@@ -60,10 +65,11 @@ pub async fn compare_all(consensus: Consensus) {
                      (masters {})",
                     names.join(", ")
                 );
-                return consensus.tables().differs(&cause);
+                consensus.tables().differs(&cause);
+                return;
             }
-            Finding::Split { index, others } if told != Some(index) => {
-                told = Some(index);
+            Finding::Split { index, others } if last_logged_split != Some(index) => {
+                last_logged_split = Some(index);
                 let others: Vec<String> = others.iter().map(|master| master.to_string()).collect();
                 tracing::error!(
                     entry = index,
@@ -79,39 +85,49 @@ pub async fn compare_all(consensus: Consensus) {
     }
 }
 
-/// What `own` checks say beside those of the others. The newest entry that decides anything counts.
+/// Compares the state hashes `own_checks` of master `own_id` with the hashes that the other masters
+/// reported. Only the hashes of `voters` count.
+///
+/// Returns `Outvoted` for the newest log entry at which a majority shares another hash. Otherwise
+/// returns `Split` for the newest entry with a disagreement that no majority resolves, or else
+/// `Agrees`.
 pub fn find(
-    this: MasterId,
-    own: &[Check],
+    own_id: MasterId,
+    own_checks: &[Check],
     others: &BTreeMap<MasterId, Vec<Check>>,
     voters: &BTreeSet<MasterId>,
 ) -> Finding {
     let mut split = None;
-    for Check { index, hash } in own.iter().rev() {
-        let at = |checks: &Vec<Check>| {
+    for Check { index, hash } in own_checks.iter().rev() {
+        let hash_at_index = |checks: &Vec<Check>| {
             checks.iter().find(|check| check.index == *index).map(|check| check.hash)
         };
-        let mut holders: BTreeMap<u64, Vec<MasterId>> = BTreeMap::new();
+
+        // Group the voters that disagree at this entry by the hash that they have.
+        let mut dissenters_by_hash: BTreeMap<u64, Vec<MasterId>> = BTreeMap::new();
         for (master, checks) in
-            others.iter().filter(|(master, _)| voters.contains(master) && **master != this)
+            others.iter().filter(|(master, _)| voters.contains(master) && **master != own_id)
         {
-            if let Some(theirs) = at(checks).filter(|theirs| theirs != hash) {
-                holders.entry(theirs).or_default().push(*master);
+            if let Some(theirs) = hash_at_index(checks).filter(|theirs| theirs != hash) {
+                dissenters_by_hash.entry(theirs).or_default().push(*master);
             }
         }
 
-        if let Some(majority) = holders.values().find(|masters| masters.len() > voters.len() / 2) {
+        if let Some(majority) =
+            dissenters_by_hash.values().find(|masters| masters.len() > voters.len() / 2)
+        {
             return Finding::Odd { index: *index, majority: majority.clone() };
         }
 
-        let differing: Vec<MasterId> = holders.into_values().flatten().collect();
+        let differing: Vec<MasterId> = dissenters_by_hash.into_values().flatten().collect();
 
-        // A majority on this master's side: it is the other one that stops.
-        let agreeing = others
-            .iter()
-            .filter(|(master, checks)| voters.contains(master) && at(checks) == Some(*hash));
-        let with = agreeing.count() + usize::from(voters.contains(&this));
-        if !differing.is_empty() && with <= voters.len() / 2 && split.is_none() {
+        // If a majority is on this master's side, the dissenters stop themselves. Otherwise the
+        // disagreement is a split.
+        let agreeing = others.iter().filter(|(master, checks)| {
+            voters.contains(master) && hash_at_index(checks) == Some(*hash)
+        });
+        let agreeing_count = agreeing.count() + usize::from(voters.contains(&own_id));
+        if !differing.is_empty() && agreeing_count <= voters.len() / 2 && split.is_none() {
             split = Some(Finding::Split { index: *index, others: differing });
         }
     }
@@ -123,12 +139,12 @@ pub fn find(
 mod tests {
     use super::*;
 
-    fn checks(all: &[(u64, u64)]) -> Vec<Check> {
-        all.iter().map(|(index, hash)| Check { index: *index, hash: *hash }).collect()
+    fn checks(index_hash_pairs: &[(u64, u64)]) -> Vec<Check> {
+        index_hash_pairs.iter().map(|(index, hash)| Check { index: *index, hash: *hash }).collect()
     }
 
-    /// What master 1 finds, if it and the others (from 2 on) hold these; the first `voters` of them
-    /// vote.
+    /// Compares hashes from the viewpoint of master 1. Each list holds `(log index, hash)` pairs,
+    /// and `others` belong to masters 2, 3 and so on. Masters 1 to `voters` are voters.
     fn finds(own: &[(u64, u64)], others: &[&[(u64, u64)]], voters: u64) -> Finding {
         let others = (2..).zip(others).map(|(id, all)| (MasterId(id), checks(all))).collect();
         find(MasterId(1), &checks(own), &others, &(1..=voters).map(MasterId).collect())
@@ -136,9 +152,9 @@ mod tests {
 
     #[test]
     fn only_the_odd_one_out_finds_itself_wrong() {
-        let odd = Finding::Odd { index: 9, majority: vec![MasterId(2), MasterId(3)] };
+        let outvoted = Finding::Odd { index: 9, majority: vec![MasterId(2), MasterId(3)] };
         assert_eq!(finds(&[(9, 5)], &[&[(9, 5)], &[(9, 5)]], 3), Finding::Agrees);
-        assert_eq!(finds(&[(9, 6)], &[&[(9, 5)], &[(9, 5)]], 3), odd);
+        assert_eq!(finds(&[(9, 6)], &[&[(9, 5)], &[(9, 5)]], 3), outvoted);
         assert_eq!(
             finds(&[(9, 5)], &[&[(9, 5)], &[(9, 6)]], 3),
             Finding::Agrees,
@@ -146,12 +162,12 @@ mod tests {
         );
         assert_eq!(
             finds(&[(8, 1), (9, 6)], &[&[(7, 1), (9, 5)], &[(9, 5), (10, 2)]], 3),
-            odd,
+            outvoted,
             "one entry in common"
         );
         assert_eq!(
             finds(&[(9, 6), (10, 6)], &[&[(9, 5)], &[(9, 5)]], 3),
-            odd,
+            outvoted,
             "the newest is not everywhere yet"
         );
     }
@@ -188,6 +204,7 @@ mod tests {
             "a learner differs"
         );
 
+        // Master 1 is a learner here, and both voters disagree with it.
         let others = [(MasterId(2), checks(&[(9, 5)])), (MasterId(3), checks(&[(9, 5)]))]
             .into_iter()
             .collect();
@@ -199,7 +216,8 @@ mod tests {
         );
 
         assert_eq!(found, Finding::Odd { index: 9, majority: vec![MasterId(2), MasterId(3)] });
-        let nothing = find(MasterId(1), &[], &others, &[MasterId(2)].into_iter().collect());
-        assert_eq!(nothing, Finding::Agrees, "nothing to compare yet");
+        let without_own_hashes =
+            find(MasterId(1), &[], &others, &[MasterId(2)].into_iter().collect());
+        assert_eq!(without_own_hashes, Finding::Agrees, "nothing to compare yet");
     }
 }

@@ -1,23 +1,27 @@
-//! Raises the cluster's feature level once every voter runs a build that knows the next one.
+//! Raises the cluster's feature level once every voter runs a build that supports the next level.
 //!
-//! Masters tell the newest level that they know with every answer to a probe.
-//! The leader proposes the highest level that every voter, and every learner that answers, knows.
+//! Each probe response contains the highest level that the responding master supports. The leader
+//! proposes the highest level that all voters and all responding learners support.
 //!
-//! **Invariants.** A voter that does not answer holds the level back: the leader cannot know what
-//! it runs. The level never falls, so a master that is put back to an older version afterwards
-//! refuses to start, and says so.
+//! A voter that does not respond holds the level back, because its version is unknown. The level
+//! never falls, so a master that is later downgraded refuses to start and reports the reason.
 
 use crate::handle::{Consensus, ProposeRequest, RaftMember};
 use saltern_store::command::Command;
 use std::time::Duration;
 
-/// Pause between two looks. An upgrade takes minutes.
+/// The interval between two checks of the members' levels. This is ample, since an upgrade takes
+/// minutes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// The duty. Runs until its future is dropped.
+/// Runs the background task that raises the cluster's feature level once all members support a
+/// higher one. The task acts only while this master is the leader, and runs until its future is
+/// dropped.
 pub async fn raise_all(consensus: Consensus) {
     loop {
         consensus.next_period(LOOK_EVERY).await;
+
+        // Only the leader of a bootstrapped cluster acts, and only while it has a quorum.
         let status = consensus.status();
         if !status.quorum.fresh
             || status.quorum.leader != Some(consensus.id())
@@ -26,12 +30,12 @@ pub async fn raise_all(consensus: Consensus) {
             continue;
         }
 
-        let stands = consensus.tables().level();
+        let current_level = consensus.tables().level();
         let common = common(&status.members);
-        let Some(level) = common.filter(|level| *level > stands) else { continue };
+        let Some(level) = common.filter(|level| *level > current_level) else { continue };
         match consensus.propose(ProposeRequest::control(Command::Level { level })).await {
             Ok(_) => tracing::info!(
-                from = stands,
+                from = current_level,
                 to = level,
                 "every voter knows it: the feature level has risen"
             ),
@@ -42,8 +46,9 @@ pub async fn raise_all(consensus: Consensus) {
     }
 }
 
-/// The highest level that every voter knows, and every learner that answers; `None` while a voter
-/// does not say.
+/// Returns the highest feature level that all voters and all responding learners support.
+///
+/// Returns `None` if the level of any voter is unknown, or if there are no members.
 fn common(members: &[RaftMember]) -> Option<u32> {
     let voters = members.iter().filter(|member| member.voter).map(|member| member.level);
     let learners = members
@@ -73,27 +78,31 @@ mod tests {
 
     #[test]
     fn a_level_that_one_voter_may_not_know_is_no_level() {
-        let group = |voters: &[Option<u32>], learner: Option<u32>| {
+        let level_of = |voters: &[Option<u32>], learner: Option<u32>| {
             let mut members: Vec<_> =
                 (1..).zip(voters).map(|(id, level)| member(id, true, *level)).collect();
             members.push(member(9, false, learner));
             common(&members)
         };
 
-        assert_eq!(group(&[Some(2), Some(2), Some(2)], Some(2)), Some(2));
+        assert_eq!(level_of(&[Some(2), Some(2), Some(2)], Some(2)), Some(2));
         assert_eq!(
-            group(&[Some(2), Some(1), Some(3)], Some(2)),
+            level_of(&[Some(2), Some(1), Some(3)], Some(2)),
             Some(1),
             "one is not upgraded yet"
         );
         assert_eq!(
-            group(&[Some(2), None, Some(2)], Some(2)),
+            level_of(&[Some(2), None, Some(2)], Some(2)),
             None,
             "one is away: it may come back with the old version"
         );
-        assert_eq!(group(&[Some(3), Some(3), Some(3)], Some(2)), Some(2), "a learner would stop");
         assert_eq!(
-            group(&[Some(3), Some(3), Some(3)], None),
+            level_of(&[Some(3), Some(3), Some(3)], Some(2)),
+            Some(2),
+            "a learner would stop"
+        );
+        assert_eq!(
+            level_of(&[Some(3), Some(3), Some(3)], None),
             Some(3),
             "a learner that is gone does not hold the level back"
         );

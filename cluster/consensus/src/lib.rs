@@ -1,20 +1,22 @@
-//! One replicated log between masters: propose a command, read the tables, follow what is applied.
+//! The replicated log that masters share. Callers propose commands, read the tables, and subscribe
+//! to applied entries.
 //!
 //! ```text
-//!   propose ─▶ truth ─▶ raft ⇄ mesh ⇄ other masters
-//!                ▲        └─▶ saltern_store
+//!   propose ─▶ handle ─▶ raft ⇄ mesh ⇄ other masters
+//!                ▲         └─▶ saltern_store
 //!                └── applied entries, to every subscriber
 //! ```
 //!
-//! [`handle`] is the only way to change anything. [`raft`] is the only directory that knows the
-//! Raft library. [`replica`] is the part of the truth that the crates above need, as a trait that
-//! tests implement in memory. [`pki`] and [`ca`] say who the masters are.
+//! The [`handle`] module is the only way to change the replicated state. Only [`raft`] depends on
+//! the Raft library. [`replica`] defines the subset of the handle that higher crates need, as a
+//! trait that tests implement in memory. [`pki`] and [`ca`] establish the identities of the
+//! masters.
 //!
-//! **Invariants.** Only proposals are forwarded to the leader; a master answers reads from its own
-//! copy and says how fresh that is.
+//! Only proposals are forwarded to the leader. A master serves reads from its own copy of the
+//! tables and reports how fresh that copy is. A proposal is never acknowledged before a majority
+//! has stored it.
 //!
-//! **It refuses** to acknowledge what no majority holds, and to know about minions' sessions or
-//! HTTP.
+//! This crate does not deal with minion sessions or HTTP.
 
 pub mod admission;
 pub mod ca;

@@ -1,19 +1,20 @@
-//! When periodic duties wake: on multiples of their period, so that one wake-up serves all that are
-//! due.
+//! Aligned timers for periodic background tasks. Each task wakes at multiples of its period, so
+//! that one wake-up of the process serves all tasks that are due.
 
 use saltern_wire::io::Clock;
 use std::time::Duration;
 
-/// The shortest period of a duty that has nothing to do. Longer ones are multiples of it.
+/// The shortest period of an idle background task. Longer periods are multiples of this one.
 pub const IDLE: Duration = Duration::from_millis(500);
 
-/// The time until `clock` shows the next multiple of `period`: at most that long.
+/// Returns the time until the monotonic `clock` reaches the next multiple of `period`. The result
+/// is at most `period`.
 pub fn until_next(clock: &dyn Clock, period: Duration) -> Duration {
     let elapsed_micros = clock.monotonic().as_micros() % period.as_micros().max(1);
     period - Duration::from_micros(elapsed_micros as u64)
 }
 
-/// Sleeps for [`until_next`].
+/// Returns a future that sleeps until the monotonic `clock` reaches the next multiple of `period`.
 pub fn next(clock: &dyn Clock, period: Duration) -> tokio::time::Sleep {
     tokio::time::sleep(until_next(clock, period))
 }

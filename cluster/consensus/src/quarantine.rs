@@ -1,16 +1,19 @@
-//! A master whose data cannot be trusted takes no part: no vote, no serving, no replication, until
-//! it rejoins.
+//! Quarantine of a master whose data is corrupt. Until it rejoins, a quarantined master does not
+//! vote, serve or replicate.
 //!
 //! ```text
-//!   bytes that are not what was written ─▶ every task ends ─▶ <data_dir>/quarantine, durable ─▶ the peers are told ─▶ exit 65
-//!   `saltern-master run` with that file ─▶ nothing is opened, the same message, the same exit code
-//!   `saltern-master rejoin`             ─▶ everything that was doubted is moved aside, a fresh id, the file goes last
+//!   corruption is detected ─▶ stop all tasks ─▶ sync <data_dir>/quarantine
+//!                          ─▶ notify the peers ─▶ exit with 65
+//!   `saltern-master run`    ─▶ finds the file, opens nothing, same message and exit code
+//!   `saltern-master rejoin` ─▶ moves the suspect data aside, takes a fresh id,
+//!                              and removes the file last
 //! ```
 //!
-//! **Invariants.** A quarantine file that cannot be read still quarantines the master. Nothing that
-//! is corrupt is deleted. A master that cannot even write the file ends all the same. What the
-//! peers are told is for people; no decision of the cluster rests on it, and they forget it when
-//! they hear that master again.
+//! A quarantine file that cannot be parsed still quarantines the master. A master that cannot write
+//! the file exits anyway. Corrupt data is never deleted.
+//!
+//! The notice to the peers is only information for operators, and no decision of the cluster
+//! depends on it. A peer forgets the notice when that master responds again.
 
 use crate::mesh::Mesh;
 use crate::mesh::message::{Channel, Request};
@@ -25,44 +28,49 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast;
 
-/// The file whose presence keeps a master from running.
+/// The name of the file in the data directory whose presence prevents a master from starting.
 pub const QUARANTINE_FILE: &str = "quarantine";
 
-/// The exit code of a master whose data cannot be trusted: EX_DATAERR of sysexits.h.
+/// The exit code of a master whose data is corrupt (`EX_DATAERR` in sysexits.h).
 pub const EXIT_CORRUPT: u8 = 65;
 
-/// Longest quarantine file that is read, in bytes: a cause names one row and fits many times.
+/// The maximum size of a quarantine file that is read, in bytes. The reason in the file names a
+/// single row, so it is far smaller.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// Longest cause that is kept and told, in bytes.
+/// The maximum length of a quarantine reason that is stored or sent to peers, in bytes.
 const CAUSE_BYTES_MAX: usize = 2_000;
 
-/// How long telling the peers may take: the master has stopped by then, and its end must not wait
-/// for a dead peer.
+/// The timeout for notifying the peers of a quarantine. It is short because the master has already
+/// stopped, and a dead peer must not delay its exit.
 const TELL_WITHIN: Duration = Duration::from_millis(1_500);
 
-/// An answer that came so soon after a master's last words was on its way before them.
+/// The time after a master's quarantine notice during which its responses do not clear the notice.
+/// Such a response was probably already in flight when the master stopped.
 const LAST_WORDS_STAND: Duration = Duration::from_secs(2);
 
-/// Told quarantines that a slow watcher of events may be behind.
+/// The maximum number of quarantine notices that are buffered for a slow subscriber.
 const TOLD_WAITING_MAX: usize = 16;
 
-/// Why, since when, and who.
+/// The content of the quarantine file, which records why and since when a master is quarantined.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quarantine {
-    /// The master's number.
+    /// The id of the quarantined master.
     pub master: MasterId,
-    /// Its name.
+    /// The name of the quarantined master.
     pub name: String,
-    /// What was found.
+    /// A description of the corruption that was detected.
     pub cause: String,
-    /// When, by this machine's clock.
+    /// The time at which the quarantine began, by this machine's clock.
     pub since: LogicalTime,
 }
 
 impl Quarantine {
-    /// The quarantine of a data directory, if there is one. An error means that the directory
-    /// cannot be read at all.
+    /// Reads the quarantine file in the data directory `dir`. Returns `None` if there is no such
+    /// file. A file that cannot be parsed yields a placeholder record, so that the master stays
+    /// quarantined.
+    ///
+    /// Fails if reading from the disk fails.
     pub fn read(disk: &dyn Disk, dir: &Path) -> std::io::Result<Option<Self>> {
         let Some(bytes) = disk.read(&dir.join(QUARANTINE_FILE), FILE_BYTES_MAX)? else {
             return Ok(None);
@@ -77,19 +85,25 @@ impl Quarantine {
         Ok(Some(serde_json::from_slice(&bytes).unwrap_or_else(unreadable)))
     }
 
-    /// Writes the quarantine durably. The first one stays: what came after it is a consequence.
+    /// Writes and syncs the quarantine file in `dir`, unless one exists already. The first record
+    /// is retained because later errors are consequences of the first.
+    ///
+    /// Fails if the file cannot be read or written.
     pub fn write(&self, disk: &dyn Disk, dir: &Path) -> std::io::Result<()> {
         if Self::read(disk, dir)?.is_some() { Ok(()) } else { self.replace(disk, dir) }
     }
 
-    /// Writes the quarantine durably, in place of any other.
+    /// Writes and syncs the quarantine file in `dir`, replacing any existing one.
+    ///
+    /// Fails if the file cannot be written.
     pub fn replace(&self, disk: &dyn Disk, dir: &Path) -> std::io::Result<()> {
         let text = serde_json::to_string_pretty(self).map_err(std::io::Error::other)?;
         disk.replace(&dir.join(QUARANTINE_FILE), format!("{text}\n").as_bytes())
     }
 }
 
-/// The cause in a length that fits everywhere.
+/// Turns `text` into a quarantine reason that is safe to store and send: a single line of at most
+/// 2,000 bytes.
 pub fn cause_of(text: &str) -> String {
     let mut cause = text.replace(['\n', '\r'], " ");
     if cause.len() > CAUSE_BYTES_MAX {
@@ -99,32 +113,37 @@ pub fn cause_of(text: &str) -> String {
     cause
 }
 
-/// Tells every other master of the master list, each once, and waits a moment for them; gives how
-/// many have heard it.
+/// Notifies all other masters in `master_list` that master `own_id` has quarantined itself. Makes
+/// one attempt for each peer, with a short timeout.
+///
+/// Returns the number of peers that confirmed the notice.
 pub async fn tell_peers(
     mesh: &Arc<Mesh>,
     master_list: &MasterList,
-    own: MasterId,
-    cause: &str,
+    own_id: MasterId,
+    reason: &str,
 ) -> usize {
-    let request = Request::Quarantined(cause_of(cause));
-    let others = master_list.masters.iter().map(|master| master.id).filter(|id| *id != own);
-    let told = others.map(|id| mesh.ask(id, Channel::Work, &request, TELL_WITHIN));
-    futures::future::join_all(told).await.into_iter().filter(Result::is_ok).count()
+    let request = Request::Quarantined(cause_of(reason));
+    let others = master_list.masters.iter().map(|master| master.id).filter(|id| *id != own_id);
+    let notifications = others.map(|id| mesh.ask(id, Channel::Work, &request, TELL_WITHIN));
+    futures::future::join_all(notifications).await.into_iter().filter(Result::is_ok).count()
 }
 
-/// What other masters told of themselves. In memory: a restart forgets it, and that master shows as
-/// unreachable then.
+/// The quarantine notices that this master has received from its peers.
+///
+/// The notices are held only in memory. After a restart, a quarantined peer is shown as merely
+/// unreachable.
 #[derive(Debug)]
 pub struct Quarantines {
     told: Mutex<BTreeMap<MasterId, Reported>>,
     news: broadcast::Sender<(MasterId, String)>,
 }
 
+/// A peer's report that it has quarantined itself.
 #[derive(Debug, Clone)]
 struct Reported {
     cause: String,
-    /// Monotonic time.
+    /// The monotonic time at which the notice arrived.
     at: Duration,
 }
 
@@ -135,30 +154,41 @@ impl Default for Quarantines {
 }
 
 impl Quarantines {
-    /// `master` said that it takes part no more. `now` is monotonic.
+    /// Records and logs that `master` has quarantined itself, and notifies the subscribers. `now`
+    /// is the monotonic time.
     pub fn handle_told(&self, master: MasterId, cause: String, now: Duration) {
         let cause = cause_of(&cause);
-        tracing::error!(%master, cause, "a master has quarantined itself: bring it back with `saltern-master rejoin` there");
-        let told = Reported { cause: cause.clone(), at: now };
-        self.told.lock().insert(master, told);
+        tracing::error!(
+            %master,
+            cause,
+            "a master has quarantined itself: bring it back with `saltern-master rejoin` there"
+        );
+
+        let notice = Reported { cause: cause.clone(), at: now };
+        self.told.lock().insert(master, notice);
+
         // There may be no subscriber.
         let _ = self.news.send((master, cause));
     }
 
-    /// `master` answered a question at `now`: it is back.
+    /// Clears the quarantine notice of `master`, which has responded to a request at monotonic time
+    /// `now`. A response that arrives right after the notice is ignored, since it may have been
+    /// sent earlier.
     pub fn handle_heard(&self, master: MasterId, now: Duration) {
-        let mut told = self.told.lock();
-        if told.get(&master).is_some_and(|told| now.saturating_sub(told.at) > LAST_WORDS_STAND) {
-            told.remove(&master);
+        let mut notices = self.told.lock();
+        let Some(notice) = notices.get(&master) else { return };
+        if now.saturating_sub(notice.at) > LAST_WORDS_STAND {
+            notices.remove(&master);
         }
     }
 
-    /// Why `master` takes no part, if it said so.
+    /// Returns the reason that `master` gave for its quarantine, or `None` if there is no notice
+    /// from it.
     pub fn cause(&self, master: MasterId) -> Option<String> {
-        self.told.lock().get(&master).map(|told| told.cause.clone())
+        self.told.lock().get(&master).map(|notice| notice.cause.clone())
     }
 
-    /// Hears of every master that says so from now on.
+    /// Subscribes to future quarantine notices. Each item is the id of a master and its reason.
     pub fn subscribe(&self) -> broadcast::Receiver<(MasterId, String)> {
         self.news.subscribe()
     }
@@ -194,12 +224,12 @@ mod tests {
     fn what_a_master_told_stands_until_it_is_heard_again() {
         let quarantines = Quarantines::default();
         let second = Duration::from_secs(1);
-        let mut news = quarantines.subscribe();
+        let mut notices = quarantines.subscribe();
         quarantines.handle_told(MasterId(2), "the vote\nis corrupt".into(), 10 * second);
         assert_eq!(quarantines.cause(MasterId(2)).as_deref(), Some("the vote is corrupt"));
-        assert_eq!(news.try_recv().expect("news"), (MasterId(2), "the vote is corrupt".into()));
+        assert_eq!(notices.try_recv().expect("news"), (MasterId(2), "the vote is corrupt".into()));
 
-        // An answer that was on its way when it said so.
+        // A response that was already in flight when the notice was sent does not clear it.
         quarantines.handle_heard(MasterId(2), 11 * second);
         assert!(quarantines.cause(MasterId(2)).is_some());
 
@@ -210,6 +240,6 @@ mod tests {
     #[test]
     fn a_long_cause_is_cut_between_letters() {
         let cause = cause_of(&"é".repeat(5_000));
-        assert!(cause.len() <= CAUSE_BYTES_MAX && cause.chars().all(|letter| letter == 'é'));
+        assert!(cause.len() <= CAUSE_BYTES_MAX && cause.chars().all(|character| character == 'é'));
     }
 }

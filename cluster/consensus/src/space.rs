@@ -1,22 +1,26 @@
-//! Disk space: a master that runs low says so early, hands its duties to others, and stops writing
-//! before the disk is full.
+//! Disk space monitoring. A master that runs low on space warns early, hands its work to other
+//! masters, and stops writing before the disk is full.
 //!
 //! ```text
-//!   free ≥ reserve        normal     everything
-//!        < reserve        low        no returns, no mine values (minions keep theirs); another master is to lead
-//!        < reserve / 2    critical   no jobs either, no snapshots
-//!        < reserve / 4    full       nothing but the revocation of a key, and what mends the cluster
-//!        < reserve / 8    exhausted  nothing; this master takes no more entries from its leader until there is room
+//!   free ≥ reserve      normal     everything is accepted
+//!        < reserve      low        no returns or mine values (minions retain them),
+//!                                  and another master should become the leader
+//!        < reserve / 2  critical   no new jobs or snapshots either
+//!        < reserve / 4  full       only revocations and commands that repair the cluster
+//!        < reserve / 8  exhausted  nothing, not even entries from the leader
 //! ```
 //!
-//! **Invariants.** What is refused was handed to no log. The level of a proposal is that of the
-//! leader and of the roomiest majority of the voters, whichever is worse: one full disk of three
-//! stops no write once another master leads. A master that is exhausted still answers heartbeats
-//! and votes, so that a full disk is never an election; it goes on where it stopped when there is
-//! room, without a restart. Refusals name the master, the directory, what is free and what to do.
+//! A refused proposal has not been written to any log. The refusal names the master, the directory,
+//! the free space and the remedy.
 //!
-//! **It refuses** to guess what others need the disk for, and to delete anything: the reserve is
-//! what lets the last entries, the tables' own work and an orderly restart through.
+//! A proposal needs enough space on the leader and on a majority of the voters. So one full disk
+//! out of three blocks no write once another master is the leader. An exhausted master still
+//! responds to heartbeats and votes, so a full disk never causes an election. The master resumes
+//! without a restart when space is freed.
+//!
+//! This module does not delete anything, and does not predict how other programs will use the disk.
+//! The reserve leaves space for the last entries, the storage engine's own work and an orderly
+//! restart.
 
 use saltern_store::command::{
     AccessCommand, Command, FilesCommand, JobCommand, KeyCommand, MasterCommand,
@@ -32,39 +36,42 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How often the disk is looked at. At the log's measured peak some 30 MiB are written meanwhile,
-/// an eighth of the reserve.
+/// The interval between two measurements of free disk space. At the log's measured peak rate, about
+/// 30 MiB are written in this time, which is an eighth of the reserve.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The reserve is this share of the file system …
+/// The divisor that gives the default disk reserve from the size of the file system (20 means 5 %).
 const RESERVE_SHARE: u64 = 20;
 
-/// … but not more: beyond it, room is only room.
+/// The upper bound of the default disk reserve, in bytes. A larger reserve would add no safety.
 const RESERVE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// … and not less: the tables' memory is written out in pieces of this size.
+/// The lower bound of the default disk reserve, in bytes. The tables flush their memory to disk in
+/// pieces of this size.
 const RESERVE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
-/// The exit code of a master whose disk failed it: EX_IOERR of sysexits.h.
+/// The exit code of a master whose disk has failed (`EX_IOERR` in sysexits.h).
 pub const EXIT_DISK: u8 = 74;
 
-/// How much room there is.
+/// The severity of a disk space shortage, measured against the reserve that should stay free.
+/// Greater values are worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {
-    /// The reserve is untouched.
+    /// At least the entire reserve is free.
     Normal,
-    /// The reserve is touched.
+    /// Less than the reserve is free.
     Low,
-    /// Half of the reserve is gone.
+    /// Less than half of the reserve is free.
     Critical,
-    /// A quarter is left.
+    /// Less than a quarter of the reserve is free.
     Full,
-    /// An eighth is left.
+    /// Less than an eighth of the reserve is free.
     Exhausted,
 }
 
 impl Level {
-    /// The level of `free` bytes where `reserve` are to be kept.
+    /// Returns the level of a disk that has `free` bytes available and should keep `reserve` bytes
+    /// free.
     pub fn of(free: u64, reserve: u64) -> Self {
         match free {
             _ if free >= reserve => Self::Normal,
@@ -75,7 +82,7 @@ impl Level {
         }
     }
 
-    /// For metrics and logs.
+    /// Returns the level's name for metrics and logs.
     pub fn name(self) -> &'static str {
         match self {
             Self::Normal => "normal",
@@ -87,10 +94,10 @@ impl Level {
     }
 }
 
-/// The last level at which `command` is still taken.
+/// Returns the worst disk space level at which `command` is still accepted.
 pub fn bears(command: &Command) -> Level {
     match command {
-        // Minions keep what they have and come back with it.
+        // These are refused first, because minions retain the data and send it again later.
         Command::Job(
             JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. },
         )
@@ -110,8 +117,8 @@ pub fn bears(command: &Command) -> Level {
         ) => Level::Critical,
         Command::Files(FilesCommand::Advance { .. }) => Level::Low,
         Command::Files(FilesCommand::Remove { .. } | FilesCommand::Forget { .. }) => Level::Full,
-        // Time makes room, what is to stop must not wait for room, and a master may be what has to
-        // go.
+        // These are accepted longest. Ticks expire old data and so free space, stopping or revoking
+        // something must not wait for space, and a master may have to be replaced.
         Command::Tick
         | Command::Job(JobCommand::Pause { .. } | JobCommand::End { .. })
         | Command::Key(KeyCommand::Reject { .. } | KeyCommand::Delete { .. })
@@ -128,24 +135,24 @@ pub fn bears(command: &Command) -> Level {
     }
 }
 
-/// What one master knows of its disk.
+/// A measurement of the free space on one master's disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskSpace {
-    /// Which master.
+    /// The id of the master.
     pub master: MasterId,
-    /// Its name.
+    /// The name of the master.
     pub name: String,
-    /// Its data directory, for people.
+    /// The path of the master's data directory, for display.
     #[serde(rename = "folder")]
     pub dir: String,
-    /// Free for this user, in bytes.
+    /// The space available to the user that runs the master, in bytes.
     pub free_bytes: u64,
-    /// To be kept free, in bytes.
+    /// The space that should stay free, in bytes.
     pub reserve_bytes: u64,
 }
 
 impl DiskSpace {
-    /// How much that is.
+    /// Returns the severity level of the free space relative to the reserve.
     pub fn level(&self) -> Level {
         Level::of(self.free_bytes, self.reserve_bytes)
     }
@@ -167,153 +174,177 @@ impl fmt::Display for DiskSpace {
     }
 }
 
-/// The room that decides over a proposal: the worse of the leader's own and the worst of the
-/// roomiest majority of the voters, `None` for one that does not answer. Without an answering
-/// majority the disk is not what is wrong.
-pub fn deciding(own: DiskSpace, voters: Vec<Option<DiskSpace>>) -> DiskSpace {
-    let majority = voters.len() / 2;
-    let mut answering: Vec<DiskSpace> = voters.into_iter().flatten().collect();
-    answering.sort_by_key(DiskSpace::level);
-    match answering.into_iter().nth(majority) {
-        Some(room) if room.level() > own.level() => room,
-        Some(_) | None => own,
+/// Returns the disk measurement that decides whether a proposal is accepted.
+///
+/// A commit needs space on the leader and on a majority of the voters. So the result is the worse
+/// of two disks: the leader's, and the fullest disk within the majority that has the most space.
+///
+/// `voters` holds `None` for each voter that does not respond. If no majority responds, disk space
+/// is not the problem, and the leader's measurement is returned.
+pub fn deciding(leader: DiskSpace, voters: Vec<Option<DiskSpace>>) -> DiskSpace {
+    let last_of_majority = voters.len() / 2;
+    let mut responding: Vec<DiskSpace> = voters.into_iter().flatten().collect();
+    responding.sort_by_key(DiskSpace::level);
+    match responding.into_iter().nth(last_of_majority) {
+        Some(disk) if disk.level() > leader.level() => disk,
+        Some(_) | None => leader,
     }
 }
 
-/// Follows the room of this master. Cheap to clone.
+/// A handle for reading the latest measurement of this master's free disk space. Cheap to clone.
 #[derive(Clone)]
 pub struct Space {
     room: watch::Receiver<DiskSpace>,
     refusals: Arc<AtomicU64>,
 }
 
-/// What is followed.
+/// The settings for monitoring the free space in a master's data directory.
 #[derive(Debug, Clone)]
 pub struct Watched {
-    /// This master.
+    /// The id of this master.
     pub master: MasterId,
-    /// Its name.
+    /// The name of this master.
     pub name: String,
-    /// Its data directory.
+    /// The data directory whose file system is monitored.
     pub dir: PathBuf,
-    /// What is to be kept free, in bytes; a share of the file system if not set.
+    /// The space that should stay free, in bytes. `None` means 5 % of the file system, but between
+    /// 64 and 256 MiB.
     pub reserve_bytes: Option<u64>,
-    /// What to report while a drill simulates a full disk.
+    /// An artificial limit on the reported free space, with which a drill simulates a full disk.
     pub quota: Option<Quota>,
 }
 
 impl Space {
-    /// A disk that never ends: for simulations, whose disks have no size.
+    /// Returns a monitor that always reports unlimited free space. This is for simulations, whose
+    /// disks have no size.
     pub fn endless(master: MasterId) -> Self {
         let free_bytes = u64::MAX;
         let reserve_bytes = 0;
-        let room = DiskSpace {
+        let disk = DiskSpace {
             master,
             name: String::new(),
             dir: String::new(),
             free_bytes,
             reserve_bytes,
         };
-        Self { room: watch::Sender::new(room).subscribe(), refusals: Arc::default() }
+        Self { room: watch::Sender::new(disk).subscribe(), refusals: Arc::default() }
     }
 
-    /// Looks at the disk now; the future follows it until `stop`.
+    /// Measures the free disk space once and returns a monitor, together with a future that the
+    /// caller must run. The future repeats the measurement every second until `stop` is cancelled.
+    ///
+    /// Fails if the first measurement fails.
     pub fn watch(
-        watched: Watched,
+        config: Watched,
         stop: CancellationToken,
     ) -> std::io::Result<(Self, impl Future<Output = ()> + Send)> {
-        let sender = watch::Sender::new(look(&watched)?);
+        let sender = watch::Sender::new(look(&config)?);
         let space = Self { room: sender.subscribe(), refusals: Arc::default() };
         tell_change(None, &sender.borrow());
-        Ok((space, follow(watched, sender, stop)))
+        Ok((space, follow(config, sender, stop)))
     }
 
-    /// What is known now.
+    /// Returns the latest measurement of free disk space.
     pub fn room(&self) -> DiskSpace {
         self.room.borrow().clone()
     }
 
-    /// How much room there is.
+    /// Returns the severity level of the latest measurement of free disk space.
     pub fn level(&self) -> Level {
         self.room.borrow().level()
     }
 
-    /// Counts a proposal that was refused for want of room.
+    /// Counts a proposal that was refused for lack of disk space.
     pub fn count_refusal(&self) {
         self.refusals.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Proposals that were refused for want of room.
+    /// Returns the number of proposals that were refused for lack of disk space.
     pub fn refusals(&self) -> u64 {
         self.refusals.load(Ordering::Relaxed)
     }
 
-    /// Waits until the level is at most `level`.
+    /// Waits until the disk space level is `level` or better. Waits forever if monitoring stops
+    /// before that.
     pub async fn wait_for(&self, level: Level) {
-        let mut room = self.room.clone();
-        // An error means that the disk is no longer watched: the master is stopping, and what waits
-        // ends with it.
-        if room.wait_for(|room| room.level() <= level).await.is_err() && self.level() > level {
+        let mut latest = self.room.clone();
+
+        // An error means that monitoring has ended because the master is stopping. The waiting
+        // task will then be dropped too.
+        let monitoring_ended = latest.wait_for(|disk| disk.level() <= level).await.is_err();
+        if monitoring_ended && self.level() > level {
             std::future::pending::<()>().await;
         }
     }
 }
 
-async fn follow(watched: Watched, sender: watch::Sender<DiskSpace>, stop: CancellationToken) {
-    let watched = Arc::new(watched);
+/// Measures the free disk space periodically and publishes it through `sender`, until `stop` is
+/// cancelled.
+async fn follow(config: Watched, sender: watch::Sender<DiskSpace>, stop: CancellationToken) {
+    let config = Arc::new(config);
     loop {
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
             () = stop.cancelled() => return,
         }
-        let looked = Arc::clone(&watched);
+        let task_config = Arc::clone(&config);
 
-        // A file system over a network may hang: that is its thread's matter.
-        let room = match tokio::task::spawn_blocking(move || look(&looked)).await {
-            Ok(Ok(room)) => room,
+        // Measure on a blocking thread, because a network file system may hang.
+        let disk = match tokio::task::spawn_blocking(move || look(&task_config)).await {
+            Ok(Ok(disk)) => disk,
             Ok(Err(error)) => {
-                tracing::warn!(dir = %watched.dir.display(), %error, "the disk does not say how much room it has");
+                tracing::warn!(
+                    dir = %config.dir.display(),
+                    %error,
+                    "the disk does not say how much room it has"
+                );
                 continue;
             }
             Err(_) => return,
         };
 
-        let before = sender.send_replace(room);
+        let before = sender.send_replace(disk);
         tell_change(Some(before.level()), &sender.borrow());
     }
 }
 
-fn tell_change(before: Option<Level>, room: &DiskSpace) {
-    let level = room.level();
+/// Logs the disk space level if it differs from `before`. For the first measurement, `before` is
+/// `None` and counts as normal.
+fn tell_change(before: Option<Level>, disk: &DiskSpace) {
+    let level = disk.level();
     if level == before.unwrap_or(Level::Normal) {
         return;
     }
 
     if level == Level::Normal {
         tracing::info!(
-            free_bytes = room.free_bytes,
+            free_bytes = disk.free_bytes,
             "there is room on the disk again: writes are accepted"
         );
     } else {
-        tracing::warn!(level = level.name(), reason = %room, "room on the disk runs out");
+        tracing::warn!(level = level.name(), reason = %disk, "room on the disk runs out");
     }
 }
 
-/// The room on the disk now.
-pub fn look(watched: &Watched) -> std::io::Result<DiskSpace> {
-    let volume = rustix::fs::statvfs(&watched.dir)?;
+/// Measures the free space in the data directory and computes the reserve. If a drill simulates a
+/// full disk, the simulated free space is reported.
+///
+/// Fails if `statvfs` fails on the directory.
+pub fn look(config: &Watched) -> std::io::Result<DiskSpace> {
+    let volume = rustix::fs::statvfs(&config.dir)?;
     let free_bytes = volume.f_bavail * volume.f_frsize;
-    let all = volume.f_blocks * volume.f_frsize;
-    let share = (all / RESERVE_SHARE).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
-    let name = watched.name.clone();
-    let dir = watched.dir.display().to_string();
-    let reserve_bytes = watched.reserve_bytes.unwrap_or(share);
+    let total_bytes = volume.f_blocks * volume.f_frsize;
+    let default_reserve = (total_bytes / RESERVE_SHARE).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
+
+    let name = config.name.clone();
+    let dir = config.dir.display().to_string();
+    let reserve_bytes = config.reserve_bytes.unwrap_or(default_reserve);
     let free_bytes =
-        watched.quota.as_ref().map_or(free_bytes, |quota| quota.free(free_bytes, reserve_bytes));
-    Ok(DiskSpace { master: watched.master, name, dir, free_bytes, reserve_bytes })
+        config.quota.as_ref().map_or(free_bytes, |quota| quota.free(free_bytes, reserve_bytes));
+    Ok(DiskSpace { master: config.master, name, dir, free_bytes, reserve_bytes })
 }
 
-/// A disk that takes nothing.
+/// The error for a directory that cannot be written. Its message includes a remedy.
 #[derive(Debug, thiserror::Error)]
 #[error("the disk of {} cannot be written: {source}; {}", dir.display(), remedy(dir, source))]
 pub struct DiskFault {
@@ -321,6 +352,7 @@ pub struct DiskFault {
     source: std::io::Error,
 }
 
+/// Returns advice for the operator on how to fix the failed write in `dir`.
 fn remedy(dir: &Path, error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
@@ -336,7 +368,7 @@ fn remedy(dir: &Path, error: &std::io::Error) -> String {
     }
 }
 
-/// Returns the text of `error`, from a write in `directory`, with the remedy if the file system is
+/// Formats `error`, which a write in `directory` caused. Appends a remedy if the file system is
 /// read-only.
 pub fn explain_write_error(directory: &Path, error: &std::io::Error) -> String {
     if error.kind() == std::io::ErrorKind::ReadOnlyFilesystem {
@@ -346,8 +378,9 @@ pub fn explain_write_error(directory: &Path, error: &std::io::Error) -> String {
     }
 }
 
-/// The usual cause is the systemd unit, whose `ProtectSystem=strict` makes all but the master's own
-/// directories read-only.
+/// Returns advice for the operator on how to make `directory` writable. The usual reason for a
+/// read-only file system is the systemd unit, whose `ProtectSystem=strict` protects all but the
+/// master's own directories.
 fn read_only_remedy(directory: &Path) -> String {
     format!(
         "under systemd, add `ReadWritePaths={}` to the section [Service] with `systemctl edit \
@@ -357,7 +390,9 @@ fn read_only_remedy(directory: &Path) -> String {
     )
 }
 
-/// Writes and syncs a small file and removes it: whether the directory takes anything at all.
+/// Checks that `dir` is writable by writing, syncing and removing a small file.
+///
+/// Fails if any of these steps fails.
 pub fn require_writable(dir: &Path) -> Result<(), DiskFault> {
     let path = dir.join(PROBE_FILE);
     let probe = || {
@@ -368,26 +403,28 @@ pub fn require_writable(dir: &Path) -> Result<(), DiskFault> {
     };
 
     probe().map_err(|source| {
-        // Half of it may be there.
+        // Remove a partly written file.
         let _ = std::fs::remove_file(&path);
         DiskFault { dir: dir.into(), source }
     })
 }
 
-/// The name ends as every temporary file of a data directory does, so that a leftover counts as
-/// nothing.
+/// The name of the file that tests whether a directory is writable. It has the suffix of all
+/// temporary files in a data directory, so a leftover is ignored.
 const PROBE_FILE: &str = "probe.tmp~";
 
-/// More than a file system keeps inside of its own records, and what opening the stores writes at
-/// the least.
+/// The size of the file that tests whether a directory is writable, in bytes. It is too large for a
+/// file system to store inline in its metadata, and opening the stores writes at least this much.
 const PROBE_BYTES: usize = 1024 * 1024;
 
-/// What a disk seems to have: a share of its reserve in 16ths; [`u64::MAX`] for what it has.
+/// A simulated limit on free disk space, in sixteenths of the reserve. [`u64::MAX`] means that
+/// there is no limit.
 #[derive(Debug, Clone)]
 pub struct Quota(pub Arc<AtomicU64>);
 
 impl Quota {
-    /// Free bytes to report while a drill simulates a full disk.
+    /// Returns the free space to report, in bytes: the real `free_bytes`, capped by the simulated
+    /// limit.
     pub fn free(&self, free_bytes: u64, reserve_bytes: u64) -> u64 {
         match self.0.load(Ordering::Relaxed) {
             u64::MAX => free_bytes,
@@ -425,39 +462,41 @@ mod tests {
 
     #[test]
     fn the_leader_and_a_majority_need_room() {
-        let decides = |own: u64, others: &[Option<u64>]| {
-            let all = [&[Some(own)], others].concat();
+        // Takes the free bytes of the leader (master 1) and of the other voters (`None` if
+        // unreachable), with a reserve of 800. Returns the id and level of the limiting master.
+        let limiting = |leader_free: u64, others: &[Option<u64>]| {
+            let all = [&[Some(leader_free)], others].concat();
             let voters = all.into_iter().zip(1..).map(|(free, id)| Some(room(id, free?)));
-            let room = deciding(room(1, own), voters.collect());
+            let room = deciding(room(1, leader_free), voters.collect());
             (room.master.0, room.level())
         };
 
         assert_eq!(
-            decides(900, &[Some(900), Some(0)]),
+            limiting(900, &[Some(900), Some(0)]),
             (1, Level::Normal),
             "one full disk of three stops no write"
         );
         assert_eq!(
-            decides(0, &[Some(900), Some(900)]),
+            limiting(0, &[Some(900), Some(900)]),
             (1, Level::Exhausted),
             "but the leader's own does"
         );
         assert_eq!(
-            decides(900, &[Some(150), Some(0)]),
+            limiting(900, &[Some(150), Some(0)]),
             (2, Level::Full),
             "the better one of two that are full decides"
         );
         assert_eq!(
-            decides(900, &[Some(0), None]),
+            limiting(900, &[Some(0), None]),
             (2, Level::Exhausted),
             "one is full and one is gone: nothing would commit"
         );
         assert_eq!(
-            decides(900, &[None, None]),
+            limiting(900, &[None, None]),
             (1, Level::Normal),
             "without a majority the disk is not what is wrong"
         );
-        assert_eq!(decides(700, &[]), (1, Level::Low), "alone");
+        assert_eq!(limiting(700, &[]), (1, Level::Low), "alone");
     }
 
     #[test]
@@ -474,7 +513,7 @@ mod tests {
     #[tokio::test]
     async fn the_directory_is_looked_at_and_a_refusal_names_everything() {
         let home = tempfile::tempdir().expect("a directory");
-        let watched = |reserve_bytes| Watched {
+        let config = |reserve_bytes| Watched {
             master: MasterId(2),
             name: "m2".into(),
             dir: home.path().into(),
@@ -482,16 +521,19 @@ mod tests {
             quota: None,
         };
 
-        let (space, _) = Space::watch(watched(1), CancellationToken::new()).expect("looked at");
+        let (space, _) = Space::watch(config(1), CancellationToken::new()).expect("looked at");
         assert_eq!(space.level(), Level::Normal);
         space.wait_for(Level::Normal).await;
         let (space, _) =
-            Space::watch(watched(u64::MAX), CancellationToken::new()).expect("looked at");
+            Space::watch(config(u64::MAX), CancellationToken::new()).expect("looked at");
         assert_eq!(space.level(), Level::Exhausted);
 
-        let says = space.room().to_string();
-        assert!(says.contains("m2") && says.contains(&home.path().display().to_string()), "{says}");
-        assert!(says.contains("MiB are free") && says.contains("make room"), "{says}");
+        let message = space.room().to_string();
+        assert!(
+            message.contains("m2") && message.contains(&home.path().display().to_string()),
+            "{message}"
+        );
+        assert!(message.contains("MiB are free") && message.contains("make room"), "{message}");
     }
 
     #[test]

@@ -1,38 +1,46 @@
-//! Logical time, as a leader stamps it: pure.
+//! Estimates logical time, the timestamp that the leader puts on each log entry. This module does
+//! no I/O.
 //!
-//! The estimate goes on from the newest applied entry by this machine's monotonic clock, slewed by
-//! at most one percent toward the median wall clock of the masters that can be reached. After a
-//! downtime, and only then, it jumps forward to that median. One wrong clock moves nothing; no two
-//! machines' clocks are ever compared to decide an order.
+//! The estimate starts at the newest applied entry and advances with this machine's monotonic
+//! clock. It is slewed by at most one percent toward the median wall clock of the reachable
+//! masters. Only after downtime does it jump forward to that median.
+//!
+//! A single wrong clock therefore has no effect. The clocks of two machines are never compared to
+//! order events.
 
 use saltern_wire::LogicalTime;
 use saltern_wire::cast;
 use std::time::Duration;
 
-/// Part of the elapsed time by which an estimate may be slewed: one percent.
+/// The divisor that limits a correction of the time estimate to one percent of the elapsed time.
 const SLEW_DIVISOR: u64 = 100;
 
-/// A gap to the median above which a fresh process jumps instead of slewing, in microseconds.
+/// The lag behind the masters' median clock, in microseconds, above which a newly started process
+/// jumps forward instead of slewing.
 const JUMP_MICROS: u64 = 1_000_000;
 
-/// An estimate of logical time.
+/// A master's estimate of logical time, the cluster-wide timestamp that the leader puts on log
+/// entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stamper {
-    /// The estimate at `at`.
+    /// The logical time at the monotonic time `updated_at`.
     time: LogicalTime,
-    /// Monotonic time of the estimate.
+    /// The monotonic time at which the estimate was last updated.
     at: Duration,
-    /// Whether a leader, this master included, has told the time since this process started.
+    /// Whether a leader, possibly this master, has set the time since this process started. After
+    /// that, the estimate no longer jumps to the median clock.
     told: bool,
 }
 
 impl Stamper {
-    /// Starts from the newest time on disk, at monotonic `now`.
+    /// Creates an estimate that equals `on_disk`, the newest stored timestamp, at monotonic time
+    /// `now`.
     pub fn new(on_disk: LogicalTime, now: Duration) -> Self {
         Self { time: on_disk, at: now, told: false }
     }
 
-    /// An entry of `time` was applied: the estimate is never behind the log.
+    /// Advances the estimate to `time`, the timestamp of an entry that was just applied, so that
+    /// the estimate is never behind the log.
     pub fn handle_applied(&mut self, time: LogicalTime, now: Duration) {
         if time > self.estimate(now) {
             self.time = time;
@@ -40,48 +48,56 @@ impl Stamper {
         }
     }
 
-    /// A living leader says that it is `time`.
+    /// Adopts the `time` that the current leader reported, at monotonic time `now`.
     pub fn handle_leader(&mut self, time: LogicalTime, now: Duration) {
         self.time = time;
         self.at = now;
         self.told = true;
     }
 
-    /// The masters' clocks say `median`: slews toward it, or, if the time has not been set yet,
-    /// jumps forward to it.
+    /// Moves the estimate toward `median`, the median of the masters' wall clocks, by at most one
+    /// percent of the elapsed time.
+    ///
+    /// Jumps forward to `median` instead if it is more than a second ahead and no leader has set
+    /// the time yet.
     pub fn handle_median(&mut self, median: LogicalTime, now: Duration) {
         let estimate = self.estimate(now);
-        let ahead = median.unix_micros().saturating_sub(estimate.unix_micros());
-        let behind = estimate.unix_micros().saturating_sub(median.unix_micros());
-        if !self.told && ahead > JUMP_MICROS {
+        let median_ahead = median.unix_micros().saturating_sub(estimate.unix_micros());
+        let median_behind = estimate.unix_micros().saturating_sub(median.unix_micros());
+
+        if !self.told && median_ahead > JUMP_MICROS {
             self.time = median;
         } else {
             let elapsed = now.saturating_sub(self.at);
-            let most = cast::micros(elapsed) / SLEW_DIVISOR;
-            let slewed = estimate.unix_micros() + ahead.min(most) - behind.min(most);
+            let max_correction = cast::micros(elapsed) / SLEW_DIVISOR;
+            let slewed = estimate.unix_micros() + median_ahead.min(max_correction)
+                - median_behind.min(max_correction);
             self.time = LogicalTime::from_unix_micros(slewed);
         }
         self.at = now;
     }
 
-    /// From here on the time is told: this master stamps entries.
+    /// Marks the estimate as authoritative, because this master now stamps entries as the leader.
+    /// From then on the estimate no longer jumps to the median clock.
     pub fn settle(&mut self) {
         self.told = true;
     }
 
-    /// Whether the time was told.
+    /// Returns whether a leader, possibly this master, has set the time since this process started.
     pub fn is_told(&self) -> bool {
         self.told
     }
 
-    /// The time at monotonic `now`.
+    /// Returns the estimated logical time at monotonic time `now`.
     pub fn estimate(&self, now: Duration) -> LogicalTime {
         self.time.plus(now.saturating_sub(self.at))
     }
 }
 
-/// The median of wall clocks; the lower of the two middle ones of an even number, so that a pair
-/// with one clock far ahead follows the other.
+/// Returns the median of wall clock readings in Unix microseconds, or `None` if there are none.
+///
+/// For an even count, the lower middle value is used. So two masters, of which one has a clock far
+/// ahead, follow the other clock.
 pub fn median(mut clocks: Vec<u64>) -> Option<LogicalTime> {
     clocks.sort_unstable();
     let middle = clocks.len().checked_sub(1)? / 2;
@@ -104,10 +120,10 @@ mod tests {
         fresh.handle_median(at(5_000), SECOND);
         assert_eq!(fresh.estimate(SECOND), at(5_000));
 
-        let mut told = Stamper::new(at(1_000), Duration::ZERO);
-        told.handle_leader(at(1_000), Duration::ZERO);
-        told.handle_median(at(5_000), SECOND);
-        assert_eq!(told.estimate(SECOND), at(1_001).plus(Duration::from_millis(10)));
+        let mut synchronized = Stamper::new(at(1_000), Duration::ZERO);
+        synchronized.handle_leader(at(1_000), Duration::ZERO);
+        synchronized.handle_median(at(5_000), SECOND);
+        assert_eq!(synchronized.estimate(SECOND), at(1_001).plus(Duration::from_millis(10)));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A real Raft group of one master, for the tests of crates that need a whole [`Consensus`].
+//! A real Raft group of one master, for the tests of crates that need a complete [`Consensus`].
 //!
 //! The log and the tables are in memory, and the master starts no thread. A test that uses
 //! `#[tokio::test(start_paused = true)]` therefore never waits for real time.
@@ -35,11 +35,11 @@ const STATE_SECRET: [u8; 32] = [5; 32];
 
 /// The only master of a bootstrapped cluster. Its methods panic if they fail.
 pub struct SingleMaster {
-    /// The replicated state.
+    /// The handle to the replicated state.
     pub consensus: Consensus,
     /// The keyring with the cluster's state secret.
     pub ring: Arc<Keyring>,
-    /// The master's clock, which follows the runtime's, and its other I/O.
+    /// The master's I/O, including a clock that follows the Tokio runtime's.
     pub io: Io,
 }
 
@@ -53,6 +53,7 @@ impl SingleMaster {
             disk: Arc::new(SystemDisk),
         };
 
+        // Start a Raft group whose only member is this master.
         let mesh = Mesh::new(Arc::new(NoPeers));
         let master_list = master_list(1, 1);
         mesh.learn(&master_list.verify(&ca().public_key()).expect("the CA has signed it"));
@@ -66,6 +67,7 @@ impl SingleMaster {
             Consensus::new(ID, Keyring::of_shares(None), group, mesh, clock, entropy, LEVEL);
         tokio::spawn(consensus.clone().confirm_all());
 
+        // Commit the entry that bootstraps the cluster.
         let master = Self { consensus, ring: Keyring::new(&Zeroizing::new(STATE_SECRET)), io };
         let bootstrap = MasterCommand::Bootstrap {
             cluster: CLUSTER,
@@ -133,6 +135,7 @@ impl SingleMaster {
     }
 }
 
+/// Starts a Raft node whose log, tables and snapshots are in memory.
 async fn start_group(mesh: &Arc<Mesh>, io: &Io) -> Group {
     let engine = Arc::new(MemoryEngine::new());
     let log = Log::open(&*engine, Path::new("/log"), FlushBy::Caller, StoreHealth::new());

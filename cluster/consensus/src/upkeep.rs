@@ -1,28 +1,31 @@
-//! A master's upkeep of its own disk: it reclaims the space of forgotten jobs and purged entries,
-//! bounds the log in bytes, and replaces snapshots that hold what the tables have long forgotten.
+//! Background maintenance of a master's own disk. It reclaims the space of deleted jobs and purged
+//! log entries, limits the size of the log in bytes, and replaces snapshots that are much larger
+//! than the current tables.
 //!
-//! Every step is a sweep: it looks at what is and does what is due. Nothing of it is in the truth,
-//! and no two masters need to do it at the same time.
+//! Each task periodically inspects the disk and does the work that is due. None of this is
+//! replicated, and masters need not coordinate it.
 
 use crate::handle::Consensus;
 use saltern_store::StoreError;
 use std::time::Duration;
 
-/// Pause between two looks at the log: at the log's measured peak 30 MiB are written meanwhile.
+/// The interval between two checks of the log's size. At the log's measured peak rate, 30 MiB are
+/// written in this time.
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
-/// Pause between two looks at what was forgotten: writing tables anew costs the disk more than it
-/// gives back if it is done for every few jobs.
+/// The interval between two attempts to reclaim the space of deleted jobs. Rewriting the tables
+/// after every few jobs would cost more disk work than it is worth.
 const RECLAIM_EVERY: Duration = Duration::from_secs(30);
 
-/// Snapshots may take so many times as many bytes as the state …
+/// The factor by which the stored snapshots may be larger than the tables. Beyond this factor plus
+/// [`SNAPSHOT_BYTES_SPARE`], new snapshots replace them.
 const SNAPSHOT_TIMES_MAX: u64 = 2;
 
-/// … and so many more, before new ones take their place: making one costs as much as reading the
-/// state.
+/// The extra bytes that stored snapshots may use, beyond a multiple of the tables' size, before
+/// they are replaced. The slack avoids frequent snapshots, each of which reads all tables.
 const SNAPSHOT_BYTES_SPARE: u64 = 64 * 1024 * 1024;
 
-/// Keeps the log short, while the master runs.
+/// Runs the background task that compacts the Raft log to keep it short. Never returns.
 pub async fn compact_all(consensus: Consensus) {
     loop {
         consensus.next_period(LOG_EVERY).await;
@@ -32,7 +35,8 @@ pub async fn compact_all(consensus: Consensus) {
     }
 }
 
-/// Gives the disk back what is not needed, while the master runs.
+/// Runs the background task that frees disk space which the tables, the log and the snapshots no
+/// longer need. Never returns.
 pub async fn reclaim_all(consensus: Consensus) {
     loop {
         tokio::time::sleep(RECLAIM_EVERY).await;
@@ -42,24 +46,25 @@ pub async fn reclaim_all(consensus: Consensus) {
     }
 }
 
+/// Frees the disk space of deleted jobs and purged log entries. Takes a new snapshot if the stored
+/// ones are much larger than the tables.
 async fn reclaim(consensus: &Consensus) -> Result<(), StoreError> {
     let machine = consensus.group().machine();
-    let state = std::sync::Arc::clone(machine.tables());
-    let reclaimed = machine.disk_work().run(move || state.reclaim()).await.unwrap_or(Ok(false))?;
+    let tables = std::sync::Arc::clone(machine.tables());
+    let reclaimed = machine.disk_work().run(move || tables.reclaim()).await.unwrap_or(Ok(false))?;
     if reclaimed {
         tracing::debug!("reclaimed the disk space of forgotten jobs");
     }
 
     consensus.group().reclaim_log().await?;
-    let held = machine.snapshots().bytes();
-    if held
-        > machine
-            .tables()
-            .disk_bytes()?
-            .saturating_mul(SNAPSHOT_TIMES_MAX)
-            .saturating_add(SNAPSHOT_BYTES_SPARE)
-    {
-        // Two are kept, so that this is done twice; a state that has not moved gives the same one.
+
+    let snapshot_bytes = machine.snapshots().bytes();
+    let table_bytes = machine.tables().disk_bytes()?;
+    let allowed_bytes =
+        table_bytes.saturating_mul(SNAPSHOT_TIMES_MAX).saturating_add(SNAPSHOT_BYTES_SPARE);
+    if snapshot_bytes > allowed_bytes {
+        // Two snapshots are retained, so replacing both takes two rounds. If the tables have not
+        // changed in between, the second round yields the same snapshot.
         if let Err(error) = consensus.group().snapshot().await {
             tracing::debug!(%error, "no snapshot takes the place of larger ones yet; trying again");
         }

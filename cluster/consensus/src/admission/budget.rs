@@ -1,26 +1,29 @@
-//! A budget that many senders share: bounded in total, and no sender gets most of it.
+//! A budget that many senders share. The total is bounded, and no single sender can take most of
+//! it.
 //!
-//! A sender may hold as much as is still free after it has taken its share (dynamic thresholds,
-//! Choudhury and Hahne 1998). Alone it gets half of the budget; N greedy senders leave 1/(N+1) of
-//! it free, so that a sender which holds nothing still finds room.
+//! A reservation is granted only if the sender then holds no more than what remains free (dynamic
+//! thresholds, Choudhury and Hahne 1998). A lone sender therefore gets half of the budget. N greedy
+//! senders leave 1/(N+1) of it free, so a new sender can still reserve something.
 //!
-//! **Invariants.** Usage never exceeds the budget. A reservation is released when it is dropped.
+//! Usage never exceeds the budget. A reservation is released when it is dropped.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The room. Cheap to clone.
+/// A fixed capacity, such as bytes of memory, that is shared fairly among senders identified by
+/// `K`. Clones are cheap and share the same capacity.
 #[derive(Debug)]
 pub struct FairBudget<K: Ord>(Arc<Mutex<Usage<K>>>);
 
+/// The free capacity of a [`FairBudget`], and the amount that each sender holds.
 #[derive(Debug)]
 struct Usage<K> {
     free: usize,
     by_sender: BTreeMap<K, usize>,
 }
 
-/// A place for so much.
+/// An amount of a [`FairBudget`] that one sender holds. Dropping the reservation releases it.
 #[derive(Debug)]
 pub struct Reservation<K: Ord> {
     room: FairBudget<K>,
@@ -35,26 +38,28 @@ impl<K: Ord> Clone for FairBudget<K> {
 }
 
 impl<K: Ord + Clone> FairBudget<K> {
-    /// Room for so much: bytes, or whatever is counted.
+    /// Creates a budget with a total capacity of `bytes`. Any other unit works too, such as slots.
     pub fn new(bytes: usize) -> Self {
         Self(Arc::new(Mutex::new(Usage { free: bytes, by_sender: BTreeMap::new() })))
     }
 
-    /// A place for so much of `sender`, if its share allows it.
+    /// Reserves `bytes` of the budget for `sender`.
+    ///
+    /// Returns `None` if the sender would then hold more than what remains free.
     pub fn take(&self, sender: K, bytes: usize) -> Option<Reservation<K>> {
-        let mut held = self.0.lock();
-        let free = held.free.checked_sub(bytes)?;
-        let own = held.by_sender.get(&sender).copied().unwrap_or(0) + bytes;
-        if own > free {
+        let mut usage = self.0.lock();
+        let free = usage.free.checked_sub(bytes)?;
+        let sender_total = usage.by_sender.get(&sender).copied().unwrap_or(0) + bytes;
+        if sender_total > free {
             return None;
         }
 
-        held.free = free;
-        held.by_sender.insert(sender.clone(), own);
+        usage.free = free;
+        usage.by_sender.insert(sender.clone(), sender_total);
         Some(Reservation { room: self.clone(), sender, bytes })
     }
 
-    /// How much is not held.
+    /// Returns the amount of the budget that is not reserved.
     pub fn free(&self) -> usize {
         self.0.lock().free
     }
@@ -62,12 +67,12 @@ impl<K: Ord + Clone> FairBudget<K> {
 
 impl<K: Ord> Drop for Reservation<K> {
     fn drop(&mut self) {
-        let mut held = self.room.0.lock();
-        held.free += self.bytes;
-        let Some(own) = held.by_sender.get_mut(&self.sender) else { return };
-        *own = own.saturating_sub(self.bytes);
-        if *own == 0 {
-            held.by_sender.remove(&self.sender);
+        let mut usage = self.room.0.lock();
+        usage.free += self.bytes;
+        let Some(sender_total) = usage.by_sender.get_mut(&self.sender) else { return };
+        *sender_total = sender_total.saturating_sub(self.bytes);
+        if *sender_total == 0 {
+            usage.by_sender.remove(&self.sender);
         }
     }
 }
@@ -78,45 +83,46 @@ mod tests {
 
     #[test]
     fn one_gets_half_and_many_leave_a_share_for_the_next() {
-        for floods in 1..=20_u32 {
-            let room = FairBudget::new(64_000);
-            let mut places = Vec::new();
+        for greedy_senders in 1..=20_u32 {
+            let budget = FairBudget::new(64_000);
+            let mut reservations = Vec::new();
 
-            // All of them take what they get, in turn, until no sender gets any more.
+            // Let the senders reserve 10 bytes each, round after round, until all are refused.
             loop {
                 let taken: Vec<Reservation<u32>> =
-                    (0..floods).filter_map(|sender| room.take(sender, 10)).collect();
+                    (0..greedy_senders).filter_map(|sender| budget.take(sender, 10)).collect();
                 if taken.is_empty() {
                     break;
                 }
-                places.extend(taken);
+                reservations.extend(taken);
             }
 
-            let share = 64_000 / (floods as usize + 1);
+            // N senders leave 1/(N+1) of the budget free, give or take one round.
+            let share = 64_000 / (greedy_senders as usize + 1);
             assert!(
-                room.free().abs_diff(share) <= 10 * (floods as usize + 1),
-                "{floods}: {} free",
-                room.free()
+                budget.free().abs_diff(share) <= 10 * (greedy_senders as usize + 1),
+                "{greedy_senders}: {} free",
+                budget.free()
             );
-            assert!(room.take(1000, share / 3).is_some(), "who holds nothing finds a place");
+            assert!(budget.take(1000, share / 3).is_some(), "who holds nothing finds a place");
 
-            drop(places);
-            assert_eq!(room.free(), 64_000);
-            assert!(room.0.lock().by_sender.is_empty());
+            drop(reservations);
+            assert_eq!(budget.free(), 64_000);
+            assert!(budget.0.lock().by_sender.is_empty());
         }
     }
 
     #[test]
     fn what_does_not_fit_is_refused_and_changes_nothing() {
-        let room = FairBudget::new(100);
-        assert!(room.take(1, 101).is_none());
-        assert!(room.take(1, usize::MAX).is_none());
+        let budget = FairBudget::new(100);
+        assert!(budget.take(1, 101).is_none());
+        assert!(budget.take(1, usize::MAX).is_none());
 
-        let place = room.take(1, 50).expect("half");
-        assert!(room.take(1, 1).is_none(), "no more than is left");
-        assert!(room.take(2, 25).is_some());
+        let reservation = budget.take(1, 50).expect("half");
+        assert!(budget.take(1, 1).is_none(), "no more than is left");
+        assert!(budget.take(2, 25).is_some());
 
-        drop(place);
-        assert_eq!(room.free(), 100);
+        drop(reservation);
+        assert_eq!(budget.free(), 100);
     }
 }

@@ -1,11 +1,12 @@
-//! Limits the unauthenticated connections on a port that strangers reach.
+//! Limits the number of unauthenticated connections on a publicly reachable port.
 //!
-//! Such a connection costs an attacker nothing, so there are few places, and no connection keeps
-//! one: when all are taken, the oldest connection is cut. An honest peer authenticates in
-//! milliseconds; an idle connection is soon the oldest, so a newcomer never waits behind it.
+//! Such connections cost an attacker nothing, so only a few are allowed, and none can hold its slot
+//! indefinitely. When all slots are taken, the oldest connection is evicted. An honest peer
+//! authenticates within milliseconds, while an idle connection soon becomes the oldest. A new
+//! connection therefore never waits behind an idle one.
 //!
-//! **Invariants.** At most `places` connections at one time, at most `per_address` of one address.
-//! An [`Unproven`] frees its place when it is dropped: authenticated, failed or cut.
+//! There is a limit on the total and a limit for each IP address. A [`PreAuthSlot`] frees its slot
+//! when it is dropped, whether the connection authenticated, failed or was evicted.
 
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -14,24 +15,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio_util::sync::CancellationToken;
 
-/// What a limiter admits.
+/// The limits on unauthenticated connections for one port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LimiterConfig {
-    /// Most unauthenticated connections at one time.
+    /// The maximum number of unauthenticated connections at a time.
     pub places: usize,
-    /// Most of them from one address.
+    /// The maximum number of unauthenticated connections from one IP address.
     pub per_address: usize,
 }
 
-/// The limiter of one port. Clones share it.
+/// A limiter for the unauthenticated connections on one port. Clones share the same state.
 #[derive(Clone)]
 pub struct ConnectionLimiter {
     limits: LimiterConfig,
+    /// The current unauthenticated connections, oldest first.
     inside: Arc<Mutex<VecDeque<Connections>>>,
     refused: Arc<AtomicU64>,
     cut: Arc<AtomicU64>,
 }
 
+/// An unauthenticated connection that holds a slot.
 struct Connections {
     number: u64,
     address: IpAddr,
@@ -39,40 +42,46 @@ struct Connections {
 }
 
 impl ConnectionLimiter {
-    /// A limiter without connections.
+    /// Creates a limiter with no connections.
     pub fn new(limits: LimiterConfig) -> Self {
         Self { limits, inside: Arc::default(), refused: Arc::default(), cut: Arc::default() }
     }
 
-    /// Lets a connection from `address` in, or refuses it because its address has all of its
-    /// places. If every place is taken, the oldest connection is cut.
+    /// Gives a slot to a new unauthenticated connection from `address`. If all slots are taken, the
+    /// oldest connection is evicted.
+    ///
+    /// Returns `None` if `address` already has its maximum number of connections.
     pub fn enter(&self, address: IpAddr) -> Option<Unproven> {
-        let mut inside = self.inside.lock();
-        if inside.iter().filter(|held| held.address == address).count() >= self.limits.per_address {
+        let mut connections = self.inside.lock();
+        if connections.iter().filter(|held| held.address == address).count()
+            >= self.limits.per_address
+        {
             self.refused.fetch_add(1, Relaxed);
             return None;
         }
 
-        if inside.len() >= self.limits.places
-            && let Some(oldest) = inside.pop_front()
+        if connections.len() >= self.limits.places
+            && let Some(oldest) = connections.pop_front()
         {
             oldest.cut.cancel();
             self.cut.fetch_add(1, Relaxed);
         }
 
-        let number = inside.back().map_or(0, |newest| newest.number + 1);
+        let number = connections.back().map_or(0, |newest| newest.number + 1);
         let cut = CancellationToken::new();
-        inside.push_back(Connections { number, address, cut: cut.clone() });
+        connections.push_back(Connections { number, address, cut: cut.clone() });
         Some(Unproven { limiter: self.clone(), number, cut })
     }
 
-    /// Refused for their address's sake, and cut for a newcomer's, since the start.
+    /// Returns the counts `(refused, evicted)` since the limiter was created. A connection is
+    /// refused if its address is at its limit, and evicted to make space for a newer one.
     pub fn turned_away(&self) -> (u64, u64) {
         (self.refused.load(Relaxed), self.cut.load(Relaxed))
     }
 }
 
-/// A connection's place until it has proved itself. Drop it then.
+/// The slot of a connection that has not authenticated yet. Drop it once the peer has
+/// authenticated.
 pub struct Unproven {
     limiter: ConnectionLimiter,
     number: u64,
@@ -80,7 +89,8 @@ pub struct Unproven {
 }
 
 impl Unproven {
-    /// Ends when the place is needed for a newer connection.
+    /// Waits until this slot is taken over by a newer connection. The caller must then close its
+    /// connection.
     pub async fn cut(&self) {
         self.cut.cancelled().await;
     }

@@ -1,14 +1,15 @@
-//! Admission control: how much one peer may ask of a master, so that it never starves the others.
+//! Admission control, which limits how much of a master's resources one peer may use, so that it
+//! cannot starve the others.
 //!
 //! | module | limits | how |
 //! |---|---|---|
 //! | [`rate`] | requests over time | token buckets |
-//! | [`budget`] | bytes or places in use | refuses a peer that would hold more than it leaves free |
-//! | [`semaphore`] | work in progress | peers wait in turn, each in a queue of its own |
-//! | [`workers`] | threads for long computations | a fair semaphore whose places are held until the work ends |
-//! | [`connections`] | connections that have proved nothing yet | overall and for each source |
+//! | [`budget`] | bytes or slots in use | refuses a peer that would hold more than it leaves free |
+//! | [`semaphore`] | work in progress | each peer has its own queue, served round-robin |
+//! | [`workers`] | threads for long computations | a fair semaphore, held until the work ends |
+//! | [`connections`] | unauthenticated connections | one limit overall and one for each source |
 //!
-//! [`rejections`] counts and reports what they refuse.
+//! [`rejections`] counts and logs the requests that these limits refuse.
 
 pub mod budget;
 pub mod connections;
@@ -20,15 +21,17 @@ pub mod workers;
 use std::fmt;
 use std::net::IpAddr;
 
-/// The unit of fairness: the limits of one client never depend on another's.
+/// The origin of a request, as the key for fair limits. One client's limits never depend on
+/// another's.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Client {
-    /// A user of this machine, with all of its processes.
+    /// A user of this machine. All processes of the user count as one client.
     Local {
-        /// Its number.
+        /// The Unix user id.
         uid: u32,
     },
-    /// A machine: an IPv4 address, or the /64 network of an IPv6 one, whose owner has all of it.
+    /// A remote machine, identified by its IPv4 address or by the /64 network of its IPv6 address.
+    /// The owner of an IPv6 address typically controls the entire /64.
     Remote(IpAddr),
     /// The request's origin is not known.
     Unknown,

@@ -1,45 +1,48 @@
-//! Token buckets over monotonic time: how often a peer may do something.
+//! Token buckets that limit how often a peer may do something. Callers pass in the monotonic time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// One bucket.
+/// A token bucket, which refills at a fixed rate up to its burst size.
 #[derive(Debug, Clone)]
 pub struct Bucket {
     per_second: f64,
     burst: u32,
+    /// The available tokens. Negative while the bucket is in debt after [`Self::spend`].
     tokens: f64,
+    /// The monotonic time of the last refill.
     last: Duration,
 }
 
 impl Bucket {
-    /// A full bucket.
+    /// Creates a full bucket that holds `burst` tokens and gains `per_second` tokens each second.
     pub fn new(per_second: u32, burst: u32, now: Duration) -> Self {
         Self { per_second: f64::from(per_second), burst, tokens: f64::from(burst), last: now }
     }
 
-    /// A full bucket that gets one token in each `period`.
+    /// Creates a full bucket that holds `burst` tokens and gains one token every `period`.
     pub fn every(period: Duration, burst: u32, now: Duration) -> Self {
         Self { per_second: period.as_secs_f64().recip(), ..Self::new(0, burst, now) }
     }
 
-    /// Takes a token if there is one.
+    /// Takes one token if one is available. Returns whether a token was taken.
     pub fn take(&mut self, now: Duration) -> bool {
         self.take_many(1, now)
     }
 
-    /// Takes so many tokens if they are all there.
+    /// Takes `count` tokens if that many are available, and otherwise none. Returns whether they
+    /// were taken.
     pub fn take_many(&mut self, count: u32, now: Duration) -> bool {
         self.fill(now);
-        let there = self.tokens >= f64::from(count);
-        if there {
+        let available = self.tokens >= f64::from(count);
+        if available {
             self.tokens -= f64::from(count);
         }
-        there
+        available
     }
 
-    /// Takes so many tokens whether they are there or not; answers how long it is until none is
-    /// owed.
+    /// Takes `count` tokens, going into debt if there are too few. Returns the time until the
+    /// bucket has refilled enough to pay off the debt, or zero if there is no debt.
     pub fn spend(&mut self, count: u32, now: Duration) -> Duration {
         self.fill(now);
         self.tokens -= f64::from(count);
@@ -52,10 +55,11 @@ impl Bucket {
         Duration::from_secs_f64(-self.tokens / per_second)
     }
 
+    /// Adds the tokens that have accrued since the last refill.
     fn fill(&mut self, now: Duration) {
-        let passed = now.saturating_sub(self.last).as_secs_f64();
+        let elapsed_secs = now.saturating_sub(self.last).as_secs_f64();
         self.last = self.last.max(now);
-        self.tokens = (self.tokens + passed * self.per_second).min(f64::from(self.burst));
+        self.tokens = (self.tokens + elapsed_secs * self.per_second).min(f64::from(self.burst));
     }
 
     fn is_full(&mut self, now: Duration) -> bool {
@@ -64,33 +68,40 @@ impl Bucket {
     }
 }
 
-/// A bucket for each of many, as long as they do anything: a full bucket is the same as none.
+/// A rate limiter with a separate token bucket for each key. To bound memory, the buckets of idle
+/// keys are discarded, since a full bucket is equivalent to a new one.
 #[derive(Debug)]
 pub struct Buckets<K> {
-    /// What every key begins with.
+    /// The full bucket that is copied for each new key.
     full: Bucket,
     held_max: usize,
     held: BTreeMap<K, Bucket>,
 }
 
 impl<K: Ord> Buckets<K> {
-    /// At most `held_max` of them are remembered; when all of those are in use, a new key gets no
-    /// token.
-    pub fn new(per_second: u32, burst: u32, held_max: usize) -> Self {
-        Self::of(Bucket::new(per_second, burst, Duration::ZERO), held_max)
+    /// Creates a rate limiter that gives each key `per_second` tokens a second, up to `burst`.
+    ///
+    /// At most `keys_max` keys are tracked. While all of them are active, a new key gets no token.
+    pub fn new(per_second: u32, burst: u32, keys_max: usize) -> Self {
+        Self::of(Bucket::new(per_second, burst, Duration::ZERO), keys_max)
     }
 
-    /// The same with buckets like `full`.
-    pub fn of(full: Bucket, held_max: usize) -> Self {
-        Self { full, held_max, held: BTreeMap::new() }
+    /// Creates a rate limiter in which each key starts with a copy of the bucket `template`. At
+    /// most `keys_max` keys are tracked.
+    pub fn of(template: Bucket, keys_max: usize) -> Self {
+        Self { full: template, held_max: keys_max, held: BTreeMap::new() }
     }
 
-    /// Takes a token of `whose` if there is one.
-    pub fn take(&mut self, whose: K, now: Duration) -> bool {
-        if let Some(bucket) = self.held.get_mut(&whose) {
+    /// Takes one token from the bucket of `key`.
+    ///
+    /// Returns `false` if that bucket is empty, or if the key is new and too many other keys are
+    /// active.
+    pub fn take(&mut self, key: K, now: Duration) -> bool {
+        if let Some(bucket) = self.held.get_mut(&key) {
             return bucket.take(now);
         }
 
+        // Make space for the new key by discarding the buckets of idle keys.
         if self.held.len() >= self.held_max {
             self.held.retain(|_, bucket| !bucket.is_full(now));
             if self.held.len() >= self.held_max {
@@ -100,7 +111,7 @@ impl<K: Ord> Buckets<K> {
 
         let mut bucket = Bucket { last: now, ..self.full.clone() };
         let taken = bucket.take(now);
-        self.held.insert(whose, bucket);
+        self.held.insert(key, bucket);
         taken
     }
 }

@@ -1,18 +1,19 @@
-//! Requests that a master rejects for exceeding a limit: counted for metrics, and reported as
-//! events that name the offender.
+//! Accounting for requests that a master rejects because they exceed a limit. Rejections are
+//! counted for metrics, and reported as events that name the offender.
 //!
 //! ```text
-//!   sessions, inbox, lanes, mesh, API ── refuse(reason), expire(queue) ──▶ counters ──▶ /metrics, by reason, no names
-//!                                     ── tell(kind, who, data) ─ limited ─▶ events ───▶ /v1/events, with the name
+//!   sessions, inbox, lanes, mesh, API
+//!     ├─ count_rejection, count_expired ─▶ counters ─▶ /metrics, by reason, without names
+//!     └─ report (rate-limited) ──────────▶ events ───▶ /v1/events, with the offender's name
 //! ```
 //!
-//! **Invariants.** Counting costs one atomic addition and never fails. One offender is reported
-//! once in [`TELL_AGAIN_AFTER`] for one kind of violation, with how often it was suppressed
-//! meanwhile, and all of them together no faster than
-//! [`TOLD_PER_SECOND`]: a peer that floods a master cannot flood its event stream as well.
+//! Counting costs one atomic addition and never fails. Offenders' names are never used as metric
+//! labels.
 //!
-//! **It refuses** names as labels of metrics, and to remember more than [`OFFENDERS_MAX`]
-//! offenders.
+//! Reports are rate-limited, so that a peer which floods a master cannot flood its event stream
+//! too. Each offender is reported once per [`REPEAT_REPORT_AFTER`] for each kind of violation, with
+//! the number of reports suppressed in between. All offenders together are limited to
+//! [`REPORTS_PER_SECOND`]. At most [`OFFENDERS_MAX`] offenders are tracked.
 
 use crate::admission::rate::Bucket;
 use parking_lot::Mutex;
@@ -25,74 +26,78 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::broadcast;
 
-/// How long the same violation by the same offender is not reported again.
+/// The minimum time between two reports of the same kind of violation by the same offender.
 const TELL_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
-/// Violations reported a second, over all offenders.
+/// The maximum number of violations reported per second, across all offenders.
 const TOLD_PER_SECOND: u32 = 5;
 
-/// Violations that may be reported at once.
+/// The maximum number of violations reported in one burst, across all offenders.
 const TOLD_BURST: u32 = 50;
 
-/// Offenders that are remembered. Further ones are told under the overall limit only.
+/// The maximum number of offenders that are tracked to suppress repeated reports. Further offenders
+/// are subject only to the overall rate limit.
 const OFFENDERS_MAX: usize = 4096;
 
-/// Notices that a slow watcher of events may be behind before it is told that it lags.
+/// The maximum number of notices buffered for a slow event subscriber. Beyond that, the subscriber
+/// gets a lag error.
 const NOTICES_WAITING_MAX: usize = 256;
 
-/// Why something was refused. The order is that of the counters; names are labels of a metric.
+/// The reason why a master rejected a request. Each variant indexes a counter, and its name is a
+/// metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// The inbox has no room for what a minion sends.
+    /// The inbox, which queues minions' messages for the log, is full.
     InboxRoom,
-    /// A session has too many calls under way.
+    /// A minion's session has too many calls in progress.
     SessionCalls,
-    /// A session says more than its share: it is read more slowly.
+    /// A minion's session exceeded its message rate, so the master reads from it more slowly.
     SessionRate,
-    /// A minion does not read what it is sent: its session ended.
+    /// A minion did not read the messages sent to it, so its session was closed.
     SessionUnread,
-    /// A minion says nothing any more, not even that it lives: its session ended.
+    /// A minion sent nothing, not even a sign of life, so its session was closed.
     SessionSilent,
     /// A minion reports mine values too often.
     MineRate,
     /// A minion attaches too often.
     AttachRate,
-    /// Too many sessions of strangers.
+    /// There are too many sessions of minions whose keys are not accepted.
     StrangerSessions,
-    /// New keys come too fast.
+    /// New minion keys are being submitted too fast.
     StrangerRate,
-    /// As many keys are pending, or denied for one id, as the truth takes.
+    /// The cluster already stores the maximum number of pending keys, or of denied keys for one
+    /// minion id.
     PendingKeys,
-    /// A minion whose key is not accepted asked for something.
+    /// A minion whose key is not accepted sent a request.
     NotAccepted,
-    /// Too many handshakes at one time.
+    /// Too many handshakes are in progress.
     Handshakes,
-    /// An address whose slots run out unused, or whose handshakes come to nothing.
+    /// An address keeps letting its handshake slots expire unused, or its handshakes keep failing.
     SlotsWasted,
-    /// Too many proposals of the control lane.
+    /// Too many proposals are in progress in the control lane.
     ControlLane,
-    /// Too many proposals of the bulk lane.
+    /// Too many proposals are in progress in the bulk lane.
     BulkLane,
-    /// A bulk proposal while the engine lets writes wait.
+    /// A bulk proposal arrived while the storage engine was stalling writes.
     WriteStall,
-    /// A proposal without a majority to take it.
+    /// A proposal arrived while no majority of the masters was reachable.
     NoQuorum,
-    /// A master that is neither in the master list nor in the group.
+    /// A peer is neither in the signed master list nor in the Raft group.
     MeshStranger,
-    /// A message of another master that cannot be read.
+    /// A message from another master could not be decoded.
     MeshMalformed,
-    /// An API client without the right to ask.
+    /// An API client lacks the permission for its request.
     ApiDenied,
-    /// An API client with too many requests or connections of its own.
+    /// A single API client has too many requests or connections.
     ApiClient,
-    /// The API has too many requests, connections or streams.
+    /// The API as a whole has too many requests, connections or streams.
     ApiBusy,
-    /// An API client that does not read what it asked for.
+    /// An API client does not read the response to its request.
     ApiSlowReader,
 }
 
 impl Reason {
-    /// All of them, in order.
+    /// All rejection reasons, in the order of their declaration.
     pub const ALL: [Self; 23] = [
         Self::InboxRoom,
         Self::SessionCalls,
@@ -119,7 +124,7 @@ impl Reason {
         Self::ApiSlowReader,
     ];
 
-    /// Its name as a label.
+    /// Returns the reason's name, as used in metric labels and event tags.
     pub fn name(self) -> &'static str {
         match self {
             Self::InboxRoom => "inbox_full",
@@ -149,24 +154,24 @@ impl Reason {
     }
 }
 
-/// Where work waited until its deadline had passed.
+/// A queue in which work can expire, by waiting past its deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Queue {
-    /// What minions sent, in front of the log.
+    /// Messages from minions that wait to be written to the log.
     Inbox,
-    /// Proposals, in front of the log.
+    /// Proposals that wait to be written to the log.
     Lane,
-    /// Questions of other masters.
+    /// Requests from other masters.
     Mesh,
-    /// Requests of operators.
+    /// API requests from operators.
     Api,
 }
 
 impl Queue {
-    /// All of them, in order.
+    /// All queues, in the order of their declaration.
     pub const ALL: [Self; 4] = [Self::Inbox, Self::Lane, Self::Mesh, Self::Api];
 
-    /// Its name as a label.
+    /// Returns the queue's name, as used in metric labels.
     pub fn name(self) -> &'static str {
         match self {
             Self::Inbox => "inbox",
@@ -177,16 +182,17 @@ impl Queue {
     }
 }
 
-/// Something that people may want to act on: an event's tag and data.
+/// An event that may need an operator's attention, such as a peer exceeding a limit.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Notice {
-    /// `saltern/notice/KIND`.
+    /// The event's tag, of the form `saltern/notice/KIND`.
     pub tag: String,
-    /// What happened, and who did it.
+    /// The event's data, which describes what happened and names the offender.
     pub data: Value,
 }
 
-/// Counts and tells. Shared by every part of a master.
+/// The counters and the event stream for rejected requests. All parts of a master share one
+/// instance.
 pub struct RejectionLog {
     clock: Arc<dyn Clock>,
     refused: [AtomicU64; Reason::ALL.len()],
@@ -197,14 +203,17 @@ pub struct RejectionLog {
     notices: broadcast::Sender<Notice>,
 }
 
+/// The state that limits how often violations are reported as events.
 struct Reported {
+    /// The rate limit across all offenders.
     bucket: Bucket,
-    /// When a violation was last reported, and how often it was suppressed since.
+    /// The time of the last report and the number of reports suppressed since, for each kind of
+    /// violation and offender.
     offenders: BTreeMap<(&'static str, String), (Duration, u64)>,
 }
 
 impl RejectionLog {
-    /// Nothing noticed yet.
+    /// Creates a rejection log with all counters at zero.
     pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
         let bucket = Bucket::new(TOLD_PER_SECOND, TOLD_BURST, clock.monotonic());
         Arc::new(Self {
@@ -218,76 +227,86 @@ impl RejectionLog {
         })
     }
 
-    /// Something was refused for this reason.
+    /// Counts one request that was rejected for `reason`.
     pub fn refuse(&self, reason: Reason) {
         self.refused[reason as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How often something was refused for this reason.
+    /// Returns the number of requests that were rejected for `reason`.
     pub fn refused(&self, reason: Reason) -> u64 {
         self.refused[reason as usize].load(Ordering::Relaxed)
     }
 
-    /// Work was dropped because its deadline had passed before it was begun.
+    /// Counts one item that was dropped from `queue` because its deadline passed before work on it
+    /// began.
     pub fn expire(&self, queue: Queue) {
         self.expired[queue as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How much work was dropped from this queue.
+    /// Returns the number of items that were dropped from `queue` because their deadline had
+    /// passed.
     pub fn expired(&self, queue: Queue) -> u64 {
         self.expired[queue as usize].load(Ordering::Relaxed)
     }
 
-    /// A frame was handed to the fan-out, or could not be.
+    /// Counts one attempt to publish a frame on the fan-out, the master's PUB socket to its
+    /// minions. `published` is whether the attempt succeeded.
     pub fn frame(&self, published: bool) {
         let counter = if published { &self.frames } else { &self.frames_failed };
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Frames that were handed to the fan-out, and frames that could not be.
+    /// Returns the counts `(published, failed)` of frames for the fan-out, the master's PUB socket
+    /// to its minions.
     pub fn frames(&self) -> (u64, u64) {
         (self.frames.load(Ordering::Relaxed), self.frames_failed.load(Ordering::Relaxed))
     }
 
-    /// Refuses for `reason`, and tells who was refused.
+    /// Counts one request that was rejected for `reason`, and reports the offender `who` in a
+    /// rate-limited event.
     pub fn refuse_of(&self, reason: Reason, who: &str) {
         self.refuse(reason);
         self.tell(reason.name(), who, json!({}));
     }
 
-    /// Tells that `who` did something of this kind, unless it was told lately. `data` is an object;
-    /// the names `who`, `kind` and `suppressed` are put into it.
+    /// Logs a violation of type `kind` by the offender `who`, and publishes it as an event. The
+    /// report is suppressed if the same violation was reported within the last minute, or if the
+    /// overall rate limit is reached.
+    ///
+    /// `data` must be a JSON object. The fields `who` and `kind` are added to it, and `suppressed`
+    /// if earlier reports were suppressed.
     pub fn tell(&self, kind: &'static str, who: &str, data: Value) {
         let now = self.clock.monotonic();
-        let mut told = self.told.lock();
-        if let Some((last, suppressed)) = told.offenders.get_mut(&(kind, who.to_owned()))
+        let mut limiter = self.told.lock();
+        if let Some((last, suppressed)) = limiter.offenders.get_mut(&(kind, who.to_owned()))
             && now.saturating_sub(*last) < TELL_AGAIN_AFTER
         {
             *suppressed += 1;
             return;
         }
 
-        if !told.bucket.take(now) {
+        if !limiter.bucket.take(now) {
             return;
         }
 
-        let suppressed = told.remember(kind, who, now);
-        drop(told);
+        let suppressed = limiter.remember(kind, who, now);
+        drop(limiter);
         tracing::warn!(kind, who, suppressed, "noticed");
         self.announce(kind, who, suppressed, data);
     }
 
-    /// Tells what is never suppressed: something about this master that changes rarely, like its
-    /// contact to a majority.
+    /// Publishes an event about `who` without any rate limit. This is for rare changes in this
+    /// master's own condition, such as losing contact with the majority.
     pub fn proclaim(&self, kind: &'static str, who: &str, data: Value) {
         self.announce(kind, who, 0, data);
     }
 
-    /// What is told from now on.
+    /// Subscribes to all notices that are published from now on.
     pub fn subscribe(&self) -> broadcast::Receiver<Notice> {
         self.notices.subscribe()
     }
 
+    /// Adds the common fields to `data` and sends the notice to the subscribers.
     fn announce(&self, kind: &'static str, who: &str, suppressed: u64, mut data: Value) {
         if let Value::Object(fields) = &mut data {
             fields.insert("kind".into(), json!(kind));
@@ -303,17 +322,19 @@ impl RejectionLog {
 }
 
 impl Reported {
-    /// Remembers that this was told now; answers how often it was not since the last time.
+    /// Records that a violation of type `kind` by `who` is reported at `now`. Returns the number of
+    /// such reports that were suppressed since the previous one.
     fn remember(&mut self, kind: &'static str, who: &str, now: Duration) -> u64 {
         if self.offenders.len() >= OFFENDERS_MAX {
             self.offenders.retain(|_, (last, _)| now.saturating_sub(*last) < TELL_AGAIN_AFTER);
         }
 
-        let known = self.offenders.get(&(kind, who.to_owned())).map(|(_, suppressed)| *suppressed);
-        if known.is_some() || self.offenders.len() < OFFENDERS_MAX {
+        let suppressed_before =
+            self.offenders.get(&(kind, who.to_owned())).map(|(_, suppressed)| *suppressed);
+        if suppressed_before.is_some() || self.offenders.len() < OFFENDERS_MAX {
             self.offenders.insert((kind, who.to_owned()), (now, 0));
         }
-        known.unwrap_or(0)
+        suppressed_before.unwrap_or(0)
     }
 }
 
@@ -322,7 +343,7 @@ mod tests {
     use super::*;
     use std::sync::atomic::AtomicU64 as Millis;
 
-    /// A clock that a test turns.
+    /// A clock that a test sets by hand, in milliseconds.
     #[derive(Default)]
     struct Turned(Millis);
 
@@ -355,19 +376,20 @@ mod tests {
     fn one_offender_is_told_once_a_while_and_another_one_all_the_same() {
         let clock = Arc::new(Turned::default());
         let rejections = RejectionLog::new(Arc::clone(&clock) as Arc<dyn Clock>);
-        let mut heard = rejections.subscribe();
+        let mut notices = rejections.subscribe();
         for _ in 0..100 {
             rejections.refuse_of(Reason::SessionRate, "web-1");
         }
 
         rejections.refuse_of(Reason::SessionRate, "web-2");
-        assert_eq!(heard.try_recv().expect("told").data["who"], "web-1");
-        assert_eq!(heard.try_recv().expect("told").data["who"], "web-2");
-        assert!(heard.try_recv().is_err());
+        assert_eq!(notices.try_recv().expect("told").data["who"], "web-1");
+        assert_eq!(notices.try_recv().expect("told").data["who"], "web-2");
+        assert!(notices.try_recv().is_err());
 
+        // After a minute, the offender is reported again with the count of suppressed reports.
         clock.0.store(60_001, Ordering::Relaxed);
         rejections.refuse_of(Reason::SessionRate, "web-1");
-        let again = heard.try_recv().expect("told again");
+        let again = notices.try_recv().expect("told again");
         assert_eq!(
             (again.tag.as_str(), &again.data["suppressed"]),
             ("saltern/notice/session_rate", &json!(99))
@@ -378,17 +400,19 @@ mod tests {
     fn a_flood_of_offenders_is_told_slowly_and_costs_bounded_memory() {
         let clock = Arc::new(Turned::default());
         let rejections = RejectionLog::new(Arc::clone(&clock) as Arc<dyn Clock>);
-        let mut heard = rejections.subscribe();
+        let mut notices = rejections.subscribe();
         for number in 0..3 * OFFENDERS_MAX {
             rejections.refuse_of(Reason::Handshakes, &format!("192.0.2.{number}"));
         }
 
-        let mut told = 0;
-        while heard.try_recv().is_ok() {
-            told += 1;
+        let mut reported = 0;
+        while notices.try_recv().is_ok() {
+            reported += 1;
         }
 
-        assert_eq!(told, TOLD_BURST);
+        assert_eq!(reported, TOLD_BURST);
+
+        // A steady stream of new offenders does not grow the table beyond its limit.
         for second in 1..2000 {
             clock.0.store(second * 1000, Ordering::Relaxed);
             for number in 0..10 {

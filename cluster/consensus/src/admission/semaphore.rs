@@ -1,30 +1,31 @@
-//! A fair semaphore: each client waits in a queue of its own.
+//! A fair semaphore, in which each client waits in its own queue.
 //!
-//! **Invariants.** No more than `places` are taken at a time. Waiters are served round robin over
-//! the clients, first in, first out within one: a client with a thousand requests waits behind
-//! itself, and every other client for one turn. Waiting costs no permit, and a cancelled waiter
-//! leaves its queue.
+//! Permits go to the waiting clients round-robin, and first in, first out within one client. A
+//! client with a thousand requests therefore delays mostly itself, and delays each other client by
+//! only one permit. A waiter holds no permit, and a cancelled waiter leaves its queue.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// The places. Cheap to clone.
+/// A semaphore that hands out permits round-robin among clients identified by `K`. Clones are cheap
+/// and share the same permits.
 pub struct FairSemaphore<K: Ord + Clone>(Arc<Mutex<Waiters<K>>>);
 
+/// The free permits and the wait queues of a [`FairSemaphore`].
 struct Waiters<K: Ord + Clone> {
     free: usize,
     lines: BTreeMap<K, VecDeque<oneshot::Sender<Permit<K>>>>,
-    /// Clients with a queue, in the order of their turns.
+    /// The clients that have a queue, in the order in which they will be served.
     order: VecDeque<K>,
     line_max: usize,
 }
 
-/// A place; given back when it is dropped.
+/// A permit from a [`FairSemaphore`]. Dropping it passes it on to the next waiter.
 pub struct Permit<K: Ord + Clone>(Option<FairSemaphore<K>>);
 
-/// The client has as many waiting as it may.
+/// The error for a client that already has the maximum number of requests waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("too many requests of this client wait already")]
 pub struct QueueFull;
@@ -36,41 +37,50 @@ impl<K: Ord + Clone> Clone for FairSemaphore<K> {
 }
 
 impl<K: Ord + Clone> FairSemaphore<K> {
-    /// So many places; of each client at most `line_max` wait.
-    pub fn new(places: usize, line_max: usize) -> Self {
-        let waiters =
-            Waiters { free: places, lines: BTreeMap::new(), order: VecDeque::new(), line_max };
+    /// Creates a semaphore with `permits` permits. Each client may have at most `queue_max`
+    /// requests waiting.
+    pub fn new(permits: usize, queue_max: usize) -> Self {
+        let waiters = Waiters {
+            free: permits,
+            lines: BTreeMap::new(),
+            order: VecDeque::new(),
+            line_max: queue_max,
+        };
         Self(Arc::new(Mutex::new(waiters)))
     }
 
-    /// Waits for a place. Cancel safe.
+    /// Waits for a permit on behalf of `client`. Cancel safe.
+    ///
+    /// Fails with [`QueueFull`] if the client already has the maximum number of requests waiting.
     pub async fn enter(&self, client: K) -> Result<Permit<K>, QueueFull> {
-        let waiting = {
+        let granted = {
             let mut waiters = self.lock();
             if waiters.free > 0 {
                 waiters.free -= 1;
                 return Ok(self.place());
             }
 
-            let line_max = waiters.line_max;
+            // A client that starts waiting joins the end of the round-robin order.
+            let queue_max = waiters.line_max;
             if waiters.lines.get(&client).is_none_or(VecDeque::is_empty) {
                 waiters.order.push_back(client.clone());
             }
 
-            let line = waiters.lines.entry(client).or_default();
-            line.retain(|waiting| !waiting.is_closed());
-            if line.len() >= line_max {
+            // Cancelled waiters do not count against the limit.
+            let queue = waiters.lines.entry(client).or_default();
+            queue.retain(|waiter| !waiter.is_closed());
+            if queue.len() >= queue_max {
                 return Err(QueueFull);
             }
 
-            let (turn, waiting) = oneshot::channel();
-            line.push_back(turn);
-            waiting
+            let (sender, receiver) = oneshot::channel();
+            queue.push_back(sender);
+            receiver
         };
 
-        // The sender stands in a line until its turn comes: this never fails while the places live,
-        // and they live here.
-        waiting.await.map_err(|_| QueueFull)
+        // Receiving cannot fail, because the sender stays queued until it delivers a permit, and
+        // `self` keeps the queues alive.
+        granted.await.map_err(|_| QueueFull)
     }
 
     fn place(&self) -> Permit<K> {
@@ -81,13 +91,13 @@ impl<K: Ord + Clone> FairSemaphore<K> {
         self.0.lock()
     }
 
-    /// Hands a released permit to the next waiter.
+    /// Hands a released permit to the next waiter, or marks it as free if nobody is waiting.
     fn leave(&self) {
         let mut waiters = self.lock();
         while let Some(client) = waiters.order.pop_front() {
-            let Some(line) = waiters.lines.get_mut(&client) else { continue };
-            let next = line.pop_front();
-            if line.is_empty() {
+            let Some(queue) = waiters.lines.get_mut(&client) else { continue };
+            let next = queue.pop_front();
+            if queue.is_empty() {
                 waiters.lines.remove(&client);
             } else {
                 waiters.order.push_back(client);
@@ -95,8 +105,8 @@ impl<K: Ord + Clone> FairSemaphore<K> {
 
             let Some(next) = next else { continue };
 
-            // One who waits no longer gives the place back without coming here again: the lock is
-            // held.
+            // If the waiter was cancelled, disarm the returned permit and try the next waiter.
+            // Dropping an armed permit would call this function again while the lock is held.
             match next.send(self.place()) {
                 Ok(()) => return,
                 Err(mut unwanted) => _ = unwanted.0.take(),
@@ -109,8 +119,8 @@ impl<K: Ord + Clone> FairSemaphore<K> {
 
 impl<K: Ord + Clone> Drop for Permit<K> {
     fn drop(&mut self) {
-        if let Some(turns) = self.0.take() {
-            turns.leave();
+        if let Some(semaphore) = self.0.take() {
+            semaphore.leave();
         }
     }
 }
@@ -121,16 +131,19 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_with_many_requests_waits_behind_itself() {
-        let turns = FairSemaphore::new(2, 1000);
+        let semaphore = FairSemaphore::new(2, 1000);
         let served = Arc::new(Mutex::new(Vec::new()));
-        let held = (turns.enter(0).await.expect("free"), turns.enter(0).await.expect("free"));
+        let held =
+            (semaphore.enter(0).await.expect("free"), semaphore.enter(0).await.expect("free"));
 
+        // With both permits held, client 1 queues 500 requests before clients 2 and 3 queue two
+        // each.
         let mut tasks = Vec::new();
         for client in std::iter::repeat_n(1, 500).chain([2, 3, 2, 3]) {
-            let turns = turns.clone();
+            let semaphore = semaphore.clone();
             let served = Arc::clone(&served);
             tasks.push(tokio::spawn(async move {
-                let _place = turns.enter(client).await.expect("a line");
+                let _permit = semaphore.enter(client).await.expect("a line");
                 served.lock().push(client);
                 tokio::task::yield_now().await;
             }));
@@ -142,37 +155,40 @@ mod tests {
             task.await.expect("served");
         }
 
+        // Clients 2 and 3 were served early, although they arrived last.
         let served = served.lock();
         assert_eq!(served.len(), 504);
         let last_of_others =
             served.iter().rposition(|client| *client != 1).expect("they were served");
         assert!(last_of_others < 10, "the last of the others was number {last_of_others}");
-        assert_eq!(turns.lock().free, 2);
-        assert!(turns.lock().lines.is_empty() && turns.lock().order.is_empty());
+        assert_eq!(semaphore.lock().free, 2);
+        assert!(semaphore.lock().lines.is_empty() && semaphore.lock().order.is_empty());
     }
 
     #[tokio::test]
     async fn a_queue_is_bounded_and_a_cancelled_waiter_costs_nothing() {
-        let turns = FairSemaphore::new(1, 2);
-        let held = turns.enter("a").await.expect("free");
-        let mut waiting: Vec<_> = (0..2).map(|_| Box::pin(turns.enter("a"))).collect();
+        let semaphore = FairSemaphore::new(1, 2);
+        let held = semaphore.enter("a").await.expect("free");
+        let mut waiting: Vec<_> = (0..2).map(|_| Box::pin(semaphore.enter("a"))).collect();
         for waiting in &mut waiting {
             assert!(futures::poll!(waiting).is_pending());
         }
 
-        assert_eq!(turns.enter("a").await.err(), Some(QueueFull));
+        // The client's queue is full until one of its waiters is cancelled.
+        assert_eq!(semaphore.enter("a").await.err(), Some(QueueFull));
         waiting.pop();
-        let mut again = Box::pin(turns.enter("a"));
+        let mut again = Box::pin(semaphore.enter("a"));
         assert!(futures::poll!(&mut again).is_pending(), "there is room in the line again");
 
         drop(waiting);
-        let mut other = Box::pin(turns.enter("b"));
+        let mut other = Box::pin(semaphore.enter("b"));
         assert!(futures::poll!(&mut other).is_pending());
 
+        // The released permit skips the cancelled waiters of "a" and goes to "b".
         drop(again);
         drop(held);
-        let place = other.await.expect("its turn");
-        drop(place);
-        assert_eq!(turns.lock().free, 1);
+        let permit = other.await.expect("its turn");
+        drop(permit);
+        assert_eq!(semaphore.lock().free, 1);
     }
 }

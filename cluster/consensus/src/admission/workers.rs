@@ -1,26 +1,28 @@
-//! Runs long computations of callers on a few blocking threads, which the callers get in turn.
+//! Runs long computations on a few blocking threads, which are shared fairly among callers.
 //!
-//! **Invariants.** A computation keeps its place until it ends, even if its caller has stopped
-//! waiting. So a caller that sets short deadlines cannot start more of them than there are places.
+//! A computation holds its permit until it ends, even if its caller has stopped waiting. So a
+//! caller that sets short deadlines cannot run more computations than there are permits.
 
 use super::semaphore::{FairSemaphore, QueueFull};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use tokio::runtime::Handle;
 
-/// Computations at one time. Each may hold the memory of one target's budget.
+/// The maximum number of computations that run at a time. It is small because each may use as much
+/// memory as evaluating one target is allowed to.
 const PLACES: usize = 4;
 
-/// Computations of one caller that may wait.
+/// The maximum number of computations that one caller may have waiting.
 const WAITING_MAX: usize = 256;
 
-/// A pool of places for long computations. Cloning is cheap and shares the places.
+/// A pool that runs a few long computations at a time, and serves its callers round-robin. Clones
+/// are cheap and share the pool.
 #[derive(Clone)]
 pub struct FairWorkers {
     places: FairSemaphore<String>,
     runtime: Option<Handle>,
 }
 
-/// Why a computation has no result.
+/// The reason why the worker pool returned no result for a computation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotRun {
     /// The caller's queue is full.
@@ -44,21 +46,24 @@ impl FairWorkers {
         Self { places: FairSemaphore::new(PLACES, WAITING_MAX), runtime }
     }
 
-    /// Runs `work` when it is the turn of `caller`. If the future is dropped before that, `work`
-    /// never runs.
+    /// Waits in the queue of `caller` for a free worker, then runs `work` and returns its result.
+    /// If the future is dropped while it waits, `work` never runs.
+    ///
+    /// Fails with `Full` if the caller has too many computations waiting. Fails with `Stopped` if
+    /// the runtime is shutting down or `work` panics.
     pub async fn run<T: Send + 'static>(
         &self,
         caller: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, NotRun> {
-        let place = self.places.enter(caller.to_owned()).await?;
+        let permit = self.places.enter(caller.to_owned()).await?;
         let Some(runtime) = &self.runtime else { return Ok(work()) };
 
-        let working = runtime.spawn_blocking(move || {
-            let _place = place;
+        let task = runtime.spawn_blocking(move || {
+            let _permit = permit;
             work()
         });
-        working.await.map_err(|_| NotRun::Stopped)
+        task.await.map_err(|_| NotRun::Stopped)
     }
 }
 

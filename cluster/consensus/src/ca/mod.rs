@@ -1,19 +1,20 @@
-//! The cluster's CA: a key that no master has, and with which a majority of them signs.
+//! The cluster's certificate authority (CA). No single master has the CA's key. A majority of the
+//! masters signs with it together.
 //!
 //! ```text
-//!   something is to be signed ─▶ each signer works out the bytes from its own truth ─▶ one signature        (signing)
-//!   the voters change ─▶ each new holder asks each dealer for its part ─▶ its share is on its disk            (sharing)
-//!   a new master list   ─▶ decided on: Plan ─▶ signed ─▶ in place: Directory                                    (saltern_members)
+//!   signing:          each signer derives the bytes from its own tables ─▶ one signature
+//!   sharing:          voters change ─▶ each new holder fetches its parts ─▶ stores its share
+//!   saltern_members:  a new master list is planned ─▶ signed ─▶ put into effect
 //! ```
 //!
-//! The key is shared out among the voters ([`saltern_wire::crypto::threshold`]). It is whole only
-//! in one file, the root key, which `init` writes for the safe, and with the only master of a
-//! cluster of one.
+//! The key is split into shares among the voters ([`saltern_wire::crypto::threshold`]). The
+//! complete key exists only in the root key file, which `init` writes for offline storage, and on
+//! the master of a single-master cluster.
 //!
-//! **Invariants.** A master signs what the log has decided, never bytes that it is sent: one that
-//! was broken into gets a signature for nothing that the others did not take into the truth. Before
-//! it signs, it makes sure that it knows everything that was acknowledged anywhere. The disks of
-//! fewer masters than a majority sign nothing, whether or not those masters are still members.
+//! A master signs only what the log has decided, never bytes that a peer sends. A compromised
+//! master therefore cannot obtain a signature for anything that the others have not committed.
+//! Before signing, a master catches up with every write that was acknowledged anywhere. The disks
+//! of a minority of masters are not enough to sign, whether or not those masters are still members.
 
 pub mod root_key;
 pub mod sharing;
@@ -23,7 +24,8 @@ use crate::handle::ProposeError;
 use crate::pki::signer::CaError;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 
-/// No majority of the masters signed.
+/// The error for a CA signature that no majority of the masters contributed to. It holds the
+/// reason.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a majority of the masters did not sign with the CA's key: {0}")]
 pub struct Unsigned(pub String);

@@ -1,12 +1,12 @@
-//! The root key: all of the CA's key under a passphrase, in a file that `init` writes for the safe.
+//! The root key file, which holds the complete CA key encrypted with a passphrase. `init` writes
+//! the file for offline storage. It is needed only to restore a backup and to recover from a lost
+//! majority.
 //!
-//! Restoring a backup and recovering from a lost majority need it, nothing else does. The file is
-//! one line of JSON. The passphrase becomes a key by Argon2id (RFC 9106), with a salt and costs
-//! that stand in the file; the root key is sealed with it by [`Sealer`]. What can be read without
-//! the passphrase is which cluster it is for.
+//! The file is one line of JSON. Argon2id (RFC 9106) derives an encryption key from the passphrase,
+//! using the salt and cost parameters stored in the file. [`Sealer`] encrypts the CA key with that
+//! key. Without the passphrase, the file reveals only which cluster it belongs to.
 //!
-//! **It refuses** costs that only a wrong file would ask for, so that opening one never takes more
-//! than a moment.
+//! A file with implausibly high cost parameters is rejected, so opening one never takes long.
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use saltern_wire::ClusterId;
@@ -17,58 +17,62 @@ use saltern_wire::io::{Entropy, draw};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-/// The only format there is.
+/// The version of the root key file format. No other version exists.
 const FORMAT: u32 = 1;
 
-/// What the key is sealed as.
+/// The context string under which the CA key is encrypted, which binds the ciphertext to this
+/// purpose.
 const CONTEXT: &str = "root key";
 
-/// Memory that a guess costs, in KiB: the second choice of RFC 9106, section 4, which a small
-/// master has as well.
+/// The Argon2 memory cost of one passphrase guess, in KiB. This is the second recommended option of
+/// RFC 9106, section 4, which even a small master can afford.
 const MEMORY_KIB: u32 = 64 * 1024;
 
-/// Passes over it.
+/// The number of passes that Argon2 makes over its memory.
 const PASSES: u32 = 3;
 
-/// Most memory that a file may ask for, in KiB.
+/// The highest Argon2 memory cost that a root key file may specify, in KiB.
 const MEMORY_KIB_MAX: u32 = 1024 * 1024;
 
-/// Most passes that a file may ask for.
+/// The highest number of Argon2 passes that a root key file may specify.
 const PASSES_MAX: u32 = 16;
 
-/// Shortest passphrase, in bytes: everything stands and falls with it.
+/// The minimum length of the root key's passphrase, in bytes. The passphrase is the key's only
+/// protection.
 pub const PASSPHRASE_BYTES_MIN: usize = 12;
 
-/// Longest passphrase, in bytes.
+/// The maximum length of the root key's passphrase, in bytes.
 pub const PASSPHRASE_BYTES_MAX: usize = 1024;
 
-/// Longest such file, in bytes.
+/// The maximum size of a root key file, in bytes.
 pub const FILE_BYTES_MAX: u64 = 16 * 1024;
 
-/// All of the CA's key, and the cluster that it was made for.
+/// The complete private key of the cluster's CA, with the id of the cluster that it was created
+/// for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RootKey {
-    /// The cluster that was bootstrapped with it. One that was restored with it has another id.
+    /// The cluster that was bootstrapped with this key. A cluster restored from a backup uses the
+    /// same key but has a different id.
     pub cluster: ClusterId,
-    /// The key.
+    /// The complete CA key, represented as a single share.
     pub key: Share,
 }
 
-/// Why a root key was not written or does not open.
+/// An error from encrypting or decrypting a root key file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RootKeyError {
-    /// The passphrase is no good.
+    /// The passphrase is too short or too long.
     #[error(
         "the passphrase has {found} bytes: use {PASSPHRASE_BYTES_MIN} to {PASSPHRASE_BYTES_MAX}"
     )]
     Passphrase {
-        /// Its length, in bytes.
+        /// The length of the passphrase, in bytes.
         found: usize,
     },
-    /// It is none.
+    /// The text is not a valid root key file.
     #[error("this is not a root key that `saltern-master init` wrote: {0}")]
     Malformed(String),
-    /// The passphrase is another one, or the bytes were changed.
+    /// Decryption failed, because the passphrase is wrong or the file was modified.
     #[error("the root key does not open: the passphrase is wrong, or the file was changed")]
     Sealed,
     /// The key derivation failed.
@@ -76,6 +80,7 @@ pub enum RootKeyError {
     Derivation(String),
 }
 
+/// The JSON content of a root key file. `salt` and `sealed` are in hex.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RootKeyFile {
@@ -89,7 +94,7 @@ struct RootKeyFile {
 }
 
 impl RootKey {
-    /// That of a new cluster.
+    /// Generates a random CA key and cluster id for a new cluster.
     pub fn draw(entropy: &dyn Entropy) -> Self {
         Self {
             cluster: ClusterId::from_bytes(draw(entropy)),
@@ -97,8 +102,11 @@ impl RootKey {
         }
     }
 
-    /// The key under `passphrase`, as a file's text. Takes a good part of a second of one core, on
-    /// purpose.
+    /// Encrypts the key with `passphrase` and returns the text of the root key file. This
+    /// deliberately takes a large fraction of a second of CPU time.
+    ///
+    /// Fails with `Passphrase` if the passphrase is too short or too long, and with `Derivation` if
+    /// Argon2 fails.
     pub fn seal(&self, passphrase: &str, entropy: &dyn Entropy) -> Result<String, RootKeyError> {
         check_passphrase(passphrase)?;
         let salt: [u8; 16] = draw(entropy);
@@ -119,7 +127,12 @@ impl RootKey {
             .map_err(|error| RootKeyError::Malformed(error.to_string()))
     }
 
-    /// Opens what [`RootKey::seal`] made.
+    /// Decrypts the text of a root key file that [`RootKey::seal`] produced.
+    ///
+    /// Fails with `Malformed` if the text is not a valid file or specifies excessive costs, and
+    /// with `Passphrase` if the passphrase has an invalid length. Fails with `Decryption` if the
+    /// passphrase is wrong or the file was modified, and with `Derivation` if Argon2 rejects the
+    /// parameters.
     pub fn open(text: &str, passphrase: &str) -> Result<Self, RootKeyError> {
         let malformed = |cause: String| RootKeyError::Malformed(cause);
         let file: RootKeyFile =
@@ -131,6 +144,7 @@ impl RootKey {
             )));
         }
 
+        // Reject excessive costs before running Argon2 with them.
         if file.memory_kib > MEMORY_KIB_MAX || file.passes > PASSES_MAX {
             return Err(malformed(format!(
                 "it asks for {} KiB and {} passes",
@@ -138,16 +152,19 @@ impl RootKey {
             )));
         }
 
+        // Derive the encryption key from the passphrase and decrypt the CA key.
         check_passphrase(passphrase)?;
-        let bytes = |text: &str| hex::decode(text).map_err(|error| malformed(error.to_string()));
-        let key = derive(passphrase, &bytes(&file.salt)?, file.memory_kib, file.passes)?;
-        let plain = Sealer::new(*key)
-            .open(CONTEXT, &bytes(&file.sealed)?)
+        let from_hex = |text: &str| hex::decode(text).map_err(|error| malformed(error.to_string()));
+        let key = derive(passphrase, &from_hex(&file.salt)?, file.memory_kib, file.passes)?;
+        let plaintext = Sealer::new(*key)
+            .open(CONTEXT, &from_hex(&file.sealed)?)
             .map_err(|_| RootKeyError::Sealed)?;
-        let plain = Zeroizing::new(
-            plain.as_slice().try_into().map_err(|_| malformed("it is not 32 bytes".into()))?,
+
+        // The decrypted bytes must be the key whose fingerprint the file records.
+        let plaintext = Zeroizing::new(
+            plaintext.as_slice().try_into().map_err(|_| malformed("it is not 32 bytes".into()))?,
         );
-        let key = Share::from_bytes(&plain).map_err(|error| malformed(error.to_string()))?;
+        let key = Share::from_bytes(&plaintext).map_err(|error| malformed(error.to_string()))?;
         if key.public_key().fingerprint() != file.ca_fingerprint {
             return Err(malformed("its key is not the one it names".into()));
         }
@@ -158,10 +175,11 @@ impl RootKey {
 
 fn check_passphrase(passphrase: &str) -> Result<(), RootKeyError> {
     let found = passphrase.len();
-    let good = (PASSPHRASE_BYTES_MIN..=PASSPHRASE_BYTES_MAX).contains(&found);
-    if good { Ok(()) } else { Err(RootKeyError::Passphrase { found }) }
+    let length_ok = (PASSPHRASE_BYTES_MIN..=PASSPHRASE_BYTES_MAX).contains(&found);
+    if length_ok { Ok(()) } else { Err(RootKeyError::Passphrase { found }) }
 }
 
+/// Derives a 32-byte encryption key from `passphrase` with Argon2id.
 fn derive(
     passphrase: &str,
     salt: &[u8],
@@ -206,13 +224,13 @@ mod tests {
     #[test]
     fn a_changed_file_and_a_weak_passphrase_are_refused() {
         let text = sealed();
-        let at = text.find("sealed\":\"").expect("there") + 60;
-        let digit = if &text[at..=at] == "0" { "1" } else { "0" };
-        let bent = format!("{}{digit}{}", &text[..at], &text[at + 1..]);
-        assert_eq!(RootKey::open(&bent, PASSPHRASE).err(), Some(RootKeyError::Sealed));
+        let position = text.find("sealed\":\"").expect("there") + 60;
+        let digit = if &text[position..=position] == "0" { "1" } else { "0" };
+        let tampered = format!("{}{digit}{}", &text[..position], &text[position + 1..]);
+        assert_eq!(RootKey::open(&tampered, PASSPHRASE).err(), Some(RootKeyError::Sealed));
 
-        let greedy = text.replace("\"passes\":3", "\"passes\":999");
-        assert!(matches!(RootKey::open(&greedy, PASSPHRASE), Err(RootKeyError::Malformed(_))));
+        let too_costly = text.replace("\"passes\":3", "\"passes\":999");
+        assert!(matches!(RootKey::open(&too_costly, PASSPHRASE), Err(RootKeyError::Malformed(_))));
         assert!(matches!(RootKey::open("{}", PASSPHRASE), Err(RootKeyError::Malformed(_))));
         assert_eq!(
             root_key().seal("short", &SystemEntropy),

@@ -1,20 +1,28 @@
-//! Deals shares of the CA's key to the voters.
+//! Redistributes the shares of the CA's key when the voters change.
+//!
+//! One numbered round of this protocol is a *sharing*. The *dealers* are enough of the current
+//! shareholders to sign. Each dealer splits its share into one *part* for each new *holder*, and
+//! publishes a *commitment* against which these parts can be verified. A holder adds up its parts
+//! to form its new share.
 //!
 //! ```text
-//!   leader ─ CommitToSharing ─▶ each dealer                              its commitment
-//!          ─ Share { dealers, holders, commitments } is committed
-//!          ─ FormShare ─▶ each new holder ─ DealPart ─▶ each dealer      its part, over mutual TLS
-//!                                         ─ checks each part, adds up, keeps its share on disk ─▶ its public half
-//!          ─ Shared { holders } is committed ─▶ every master erases older shares
+//!   1. The leader sends CommitToSharing to each dealer, which returns its commitment.
+//!   2. Share { dealers, holders, commitments } is committed to the log.
+//!   3. The leader sends FormShare to each new holder. The holder
+//!        - fetches a part from each dealer with DealPart, over mutual TLS,
+//!        - verifies the parts, adds them up, and stores the share on disk,
+//!        - returns the share's public key.
+//!   4. Shared { holders } is committed, and every master erases its older shares.
 //! ```
 //!
-//! **Invariants.** Who deals to whom is read in the log, not in a message. Before a sharing is in
-//! force, as many of its holders as sign together have their shares on disk. Cut short at any step,
-//! the shares in force are the ones of before, and the leader's next sweep begins another sharing.
-//! A dealer gives parts only if the holders are the voters, as it knows them itself. A holder keeps
-//! a share only if every part fits its dealer's commitment in the log. A dealer that fails is
-//! passed over where enough other dealers exist, and one that deals wrongly is also reported to
-//! operators (ADR 53).
+//! The dealers and holders are read from the log, never from a message. A dealer hands out parts
+//! only if the holders match the voters that it knows itself. A holder stores a share only if every
+//! part matches its dealer's commitment in the log.
+//!
+//! A sharing takes effect only after enough holders to sign have their shares on disk. If it is
+//! interrupted at any step, the previous shares stay in effect, and the leader tries again on its
+//! next check. A dealer that fails is skipped if there are enough other dealers. A dealer that
+//! sends a wrong part is also reported to operators (ADR 53).
 
 use super::signing::{custody, told};
 use crate::handle::{Consensus, ProposeRequest};
@@ -35,34 +43,37 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// How long a holder may take to gather its parts.
+/// The timeout for a new holder to collect its parts from the dealers and form its share of the CA
+/// key.
 const FORM_WITHIN: Duration = Duration::from_secs(5);
 
-/// How long a dealer may take to give one.
+/// The timeout for a dealer to return its commitment, or one part of a share of the CA key.
 const DEAL_WITHIN: Duration = Duration::from_secs(3);
 
-/// How long it may take to make sure of what was decided.
+/// The timeout for catching up with the leader's commit index before acting on the log.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
 
-/// Why a holder has no share.
+/// The reason why a master could not form its new share of the CA key.
 #[derive(Debug)]
 pub enum FormError {
-    /// These dealers gave no valid part.
+    /// These dealers (current shareholders) did not supply a valid part of the new share.
     Dealers(Vec<(MasterId, DealerFault)>),
-    /// The holder itself failed, for this reason.
+    /// The receiving master itself failed, for the given reason.
     Holder(String),
 }
 
-/// What the leader knows against the dealers.
+/// The record of misbehaviour that the leader uses to choose dealers, the masters that hand out
+/// parts of new CA key shares.
 #[derive(Debug, Default)]
 struct Suspects {
-    /// Dealers that the log reports for dealing wrongly.
+    /// The dealers that are reported in the log for sending a wrong part or commitment.
     accused: BTreeSet<MasterId>,
-    /// How many attempts each dealer has spoilt.
+    /// The number of failures of each dealer since the last successful sharing.
     failures: BTreeMap<MasterId, u32>,
 }
 
 impl Suspects {
+    /// Collects the accusations from the log and the failure counts from this master's memory.
     fn read(consensus: &Consensus) -> Result<Self, CaError> {
         let accused = accusations(consensus)?.iter().map(|accusation| accusation.dealer).collect();
         Ok(Self { accused, failures: consensus.signer().dealer_failures().clone() })
@@ -72,29 +83,32 @@ impl Suspects {
         self.accused.contains(&dealer) || self.failures.contains_key(&dealer)
     }
 
-    /// Returns the `need` most reliable of the `candidates`. Among equals it prefers those that are
-    /// `staying`: a leaving master may be gone in a moment.
+    /// Returns the `threshold` most reliable of the `candidates`, sorted by id. Accused dealers
+    /// rank last, and then fewer failures rank higher. Among equals, masters in `staying` are
+    /// preferred, because a leaving master may disappear at any moment.
     fn choose_dealers(
         &self,
         candidates: &[MasterId],
         staying: &BTreeSet<MasterId>,
-        need: usize,
+        threshold: usize,
     ) -> Vec<MasterId> {
         let mut dealers = candidates.to_vec();
         dealers.sort_by_key(|dealer| {
             let failures = self.failures.get(dealer).copied().unwrap_or(0);
             (self.accused.contains(dealer), failures, !staying.contains(dealer), *dealer)
         });
-        dealers.truncate(need);
+        dealers.truncate(threshold);
 
-        // The same dealers in another order would be another sharing.
+        // Sort by id, because the same dealers in another order would count as a different sharing.
         dealers.sort_unstable();
         dealers
     }
 }
 
-/// Returns the reports of wrong dealing that still count: those of witnesses that have not been
-/// removed.
+/// Returns the logged reports that a master sent a wrong part of a CA key share. Reports by masters
+/// that have since left the cluster are omitted.
+///
+/// Fails if the cluster is not bootstrapped or the tables cannot be read.
 pub fn accusations(consensus: &Consensus) -> Result<Vec<Accusation>, CaError> {
     let master_list = in_place(consensus.tables())?;
     let mut accusations = custody(consensus)?.accusations;
@@ -102,24 +116,29 @@ pub fn accusations(consensus: &Consensus) -> Result<Vec<Accusation>, CaError> {
     Ok(accusations)
 }
 
-/// Whether the key is to be shared out anew: a holder is not `wanted`, a wanted master answers and
-/// has no share (or has `lost` it), or more masters have to sign than a majority of the wanted
-/// ones.
+/// Returns whether the shares of the CA key must be redistributed among the `desired` masters.
+///
+/// That is the case if a current holder is not desired, if a reachable desired master has no share
+/// or has `lost` it, or if the signing threshold exceeds a majority of the desired masters. Returns
+/// `false` if `desired` is empty.
 fn is_due(
     holders: &Holders,
-    wanted: &BTreeSet<MasterId>,
+    desired: &BTreeSet<MasterId>,
     reachable: &BTreeSet<MasterId>,
     lost: &BTreeSet<MasterId>,
 ) -> bool {
-    let surplus = holders.shares.iter().any(|(holder, _)| !wanted.contains(holder));
-    let lacking =
-        wanted.intersection(reachable).any(|id| !holders.contains(*id) || lost.contains(id));
-    !wanted.is_empty()
-        && (surplus || lacking || usize::from(holders.threshold) > majority(wanted.len()))
+    let has_surplus_holder = holders.shares.iter().any(|(holder, _)| !desired.contains(holder));
+    let is_share_missing =
+        desired.intersection(reachable).any(|id| !holders.contains(*id) || lost.contains(id));
+    let threshold_too_high = usize::from(holders.threshold) > majority(desired.len());
+    !desired.is_empty() && (has_surplus_holder || is_share_missing || threshold_too_high)
 }
 
-/// Whether `holders` are the `voters` of the group, give or take changes toward the voters that the
-/// master list has `listed`.
+/// Returns whether the proposed `holders` of CA key shares match the voters.
+///
+/// `voters` are the current Raft voters, and `listed` are the voters according to the master list.
+/// The two differ during a membership change. The holders must include every master that is in both
+/// sets, and no master that is in neither.
 fn is_called_for(
     holders: &[MasterId],
     voters: &BTreeSet<MasterId>,
@@ -129,107 +148,113 @@ fn is_called_for(
         && holders.iter().all(|holder| voters.contains(holder) || listed.contains(holder))
 }
 
-/// Has exactly those of `voters` hold shares that are in the master list, as far as they answer.
-/// Call it at the leader.
+/// Redistributes the shares of the CA key, if necessary, so that the holders are those `voters`
+/// that are in the master list. Unreachable voters get no share. Call this on the leader.
+///
+/// Fails with `Unavailable` if there is no quorum, if too few current holders are reachable, if too
+/// few masters stored their new share, or if a dealer failed that others can replace. Fails with
+/// `Rejected` if the state machine refuses the sharing. The previous shares then stay in effect,
+/// and the caller may try again.
 pub async fn share_among(
     consensus: &Consensus,
     voters: &BTreeSet<MasterId>,
 ) -> Result<(), CaError> {
     let reachable = consensus.reachable();
     let master_list = in_place(consensus.tables())?;
-    let wanted: BTreeSet<MasterId> =
+    let desired: BTreeSet<MasterId> =
         voters.iter().copied().filter(|id| master_list.master(*id).is_some()).collect();
 
-    let lost = |held: &Holders| -> BTreeSet<MasterId> {
+    // Finds the reachable masters that reported the loss of their current share.
+    let lost = |current: &Holders| -> BTreeSet<MasterId> {
         reachable
             .iter()
             .copied()
-            .filter(|id| consensus.signer().lost_share(*id) == Some(held.number))
+            .filter(|id| consensus.signer().lost_share(*id) == Some(current.number))
             .collect()
     };
 
-    let held = custody(consensus)?.holders;
-    if !is_due(&held, &wanted, &reachable, &lost(&held)) {
+    // Check the local tables first, which is cheap, and check again after catching up with the log.
+    let current = custody(consensus)?.holders;
+    if !is_due(&current, &desired, &reachable, &lost(&current)) {
         return Ok(());
     }
 
     consensus.confirm(CONFIRM_WITHIN).await?;
-    let held = custody(consensus)?.holders;
-    let lost = lost(&held);
-    if !is_due(&held, &wanted, &reachable, &lost) {
+    let current = custody(consensus)?.holders;
+    let lost = lost(&current);
+    if !is_due(&current, &desired, &reachable, &lost) {
         return Ok(());
     }
 
-    let need = usize::from(held.threshold);
-    let mut candidates: Vec<MasterId> = held.shares.iter().map(|(holder, _)| *holder).collect();
+    // Choose dealers among the current holders that can still use their share, and log the sharing.
+    let dealers_needed = usize::from(current.threshold);
+    let mut candidates: Vec<MasterId> = current.shares.iter().map(|(holder, _)| *holder).collect();
     candidates.retain(|holder| reachable.contains(holder) && !lost.contains(holder));
 
-    if candidates.len() < need {
+    if candidates.len() < dealers_needed {
         return Err(CaError::Unavailable(format!(
-            "{} holders of the CA's key answer and {need} are needed",
+            "{} holders of the CA's key answer and {dealers_needed} are needed",
             candidates.len()
         )));
     }
 
-    let dealers = Suspects::read(consensus)?.choose_dealers(&candidates, &wanted, need);
+    let dealers = Suspects::read(consensus)?.choose_dealers(&candidates, &desired, dealers_needed);
     let (sharing, commitments) =
-        begin(consensus, dealers, wanted.iter().copied().collect()).await?;
+        begin(consensus, dealers, desired.iter().copied().collect()).await?;
 
-    let formed = sharing
+    // Have all new holders form their shares. Accept a share only if its public key follows from
+    // the dealers' commitments.
+    let requests = sharing
         .holders
         .iter()
         .map(async |holder| (*holder, form_at(consensus, *holder, sharing.number).await));
 
     let mut shares = Vec::new();
-    let mut failed = Vec::new();
+    let mut errors = Vec::new();
     let mut has_dealer_failed = false;
-    for (holder, answer) in futures::future::join_all(formed).await {
-        match answer {
+    for (holder, result) in futures::future::join_all(requests).await {
+        match result {
             Ok(public) if public_share(&commitments, holder) == Ok(public) => {
                 shares.push((holder, public))
             }
-            Ok(_) => failed
+            Ok(_) => errors
                 .push(format!("master {holder}: its share does not fit the dealers' commitments")),
-            Err(FormError::Holder(cause)) => failed.push(format!("master {holder}: {cause}")),
+            Err(FormError::Holder(cause)) => errors.push(format!("master {holder}: {cause}")),
             Err(FormError::Dealers(faults)) => {
                 for dealer in &sharing.dealers {
                     let Some((_, fault)) = faults.iter().find(|(named, _)| named == dealer) else {
                         continue;
                     };
 
-                    failed.push(
-                        note_fault(
-                            consensus,
-                            Accusation { dealer: *dealer, witness: holder },
-                            fault,
-                        )
-                        .await,
-                    );
+                    let accusation = Accusation { dealer: *dealer, witness: holder };
+                    errors.push(note_fault(consensus, accusation, fault).await);
                     has_dealer_failed = true;
                 }
             }
         }
     }
 
-    // A dealer must not decide who goes without a share, as long as others can deal in its place.
+    // Abandon this attempt if a dealer failed and enough trustworthy dealers remain. Otherwise a
+    // faulty dealer could decide which masters get no share.
     let suspects = Suspects::read(consensus)?;
     if has_dealer_failed
-        && candidates.iter().filter(|dealer| !suspects.contains(**dealer)).count() >= need
+        && candidates.iter().filter(|dealer| !suspects.contains(**dealer)).count() >= dealers_needed
     {
         return Err(CaError::Unavailable(format!(
             "the CA's key has to be dealt by other masters ({})",
-            failed.join("; ")
+            errors.join("; ")
         )));
     }
 
+    // The new shares may take effect only if there are enough of them to sign.
     let Sharing { number, threshold, .. } = sharing;
     if shares.len() < usize::from(threshold) {
-        let have = shares.len();
-        let all = wanted.len();
-        let why = failed.join("; ");
+        let formed_count = shares.len();
+        let desired_count = desired.len();
+        let reasons = errors.join("; ");
         return Err(CaError::Unavailable(format!(
-            "{have} of {all} masters hold their new share of the CA's key, \
-             {threshold} are needed ({why})"
+            "{formed_count} of {desired_count} masters hold their new share of the CA's key, \
+             {threshold} are needed ({reasons})"
         )));
     }
 
@@ -241,8 +266,8 @@ pub async fn share_among(
     Ok(())
 }
 
-/// Commits a sharing from `dealers` to `holders` to the log, unless it is there already. Returns it
-/// with the dealers' commitments.
+/// Commits to the log that `dealers` will hand out new shares of the CA key to `holders`, unless
+/// the same sharing is already in progress. Returns the sharing and the dealers' commitments.
 async fn begin(
     consensus: &Consensus,
     dealers: Vec<MasterId>,
@@ -250,9 +275,9 @@ async fn begin(
 ) -> Result<(Sharing, Vec<DealerCommitment>), CaError> {
     let custody = custody(consensus)?;
 
-    // An interrupted sharing is resumed: a holder that already has its share gives the same answer.
-    // The dealers are asked again, because a former leader may have logged commitments that they
-    // never made.
+    // Resume an interrupted sharing. This is safe because a holder that already has its share
+    // returns the same public key. The commitments are collected again, because a former leader may
+    // have logged commitments that the dealers never made.
     if let Some(sharing) = &custody.sharing
         && sharing.dealers == dealers
         && sharing.holders == holders
@@ -272,23 +297,24 @@ async fn begin(
     Ok((sharing, commitments))
 }
 
-/// Asks each dealer of `sharing` for its commitment, and checks that against the dealer's share in
-/// `held`.
+/// Requests a commitment from each dealer of `sharing`, and verifies it against the dealer's public
+/// share in `current`.
+///
+/// Fails if any dealer is unavailable or sends a wrong commitment. Each such fault is recorded.
 async fn collect_commitments(
     consensus: &Consensus,
-    held: &Holders,
+    current: &Holders,
     sharing: &Sharing,
 ) -> Result<Vec<DealerCommitment>, CaError> {
-    let asked = sharing
-        .dealers
-        .iter()
-        .map(async |dealer| (*dealer, commit_at(consensus, *dealer, held.number, sharing).await));
+    let requests = sharing.dealers.iter().map(async |dealer| {
+        (*dealer, commit_at(consensus, *dealer, current.number, sharing).await)
+    });
 
     let mut commitments = Vec::new();
-    let mut failed = Vec::new();
-    for (dealer, answer) in futures::future::join_all(asked).await {
-        let fault = match answer {
-            Ok(commitment) if commitment.fits_share(dealer, held, sharing) => {
+    let mut errors = Vec::new();
+    for (dealer, result) in futures::future::join_all(requests).await {
+        let fault = match result {
+            Ok(commitment) if commitment.fits_share(dealer, current, sharing) => {
                 commitments.push(commitment);
                 continue;
             }
@@ -296,16 +322,16 @@ async fn collect_commitments(
             Err(cause) => DealerFault::Unavailable(cause),
         };
 
-        failed.push(
+        errors.push(
             note_fault(consensus, Accusation { dealer, witness: consensus.id() }, &fault).await,
         );
     }
 
-    if failed.is_empty() { Ok(commitments) } else { Err(CaError::Unavailable(failed.join("; "))) }
+    if errors.is_empty() { Ok(commitments) } else { Err(CaError::Unavailable(errors.join("; "))) }
 }
 
-/// Counts a failure against a dealer, and reports the dealer in the log if it dealt wrongly.
-/// Returns the failure in words.
+/// Counts a failure against a dealer of CA key shares. If the dealer sent wrong data, also commits
+/// an accusation to the log, unless there is one already. Returns a description of the failure.
 async fn note_fault(consensus: &Consensus, accusation: Accusation, fault: &DealerFault) -> String {
     let Accusation { dealer, witness } = accusation;
     *consensus.signer().dealer_failures().entry(dealer).or_default() += 1;
@@ -316,10 +342,18 @@ async fn note_fault(consensus: &Consensus, accusation: Accusation, fault: &Deale
         }
         DealerFault::Wrong => {
             if Suspects::read(consensus).is_ok_and(|suspects| !suspects.accused.contains(&dealer)) {
-                tracing::warn!(%dealer, %witness, "a master dealt a wrong part of the CA's key: see `saltern doctor`");
+                tracing::warn!(
+                    %dealer,
+                    %witness,
+                    "a master dealt a wrong part of the CA's key: see `saltern doctor`"
+                );
                 if let Err(error) = propose(consensus, SecretCommand::Accuse(accusation)).await {
                     let cause = error.to_string();
-                    tracing::warn!(%dealer, cause, "the report of a wrong part is not in the audit log");
+                    tracing::warn!(
+                        %dealer,
+                        cause,
+                        "the report of a wrong part is not in the audit log"
+                    );
                 }
             }
             format!("master {witness} got a wrong part from the dealer {dealer}")
@@ -327,6 +361,8 @@ async fn note_fault(consensus: &Consensus, accusation: Accusation, fault: &Deale
     }
 }
 
+/// Requests the commitment of `dealer`, which may be this master, for `sharing`. `from` is the
+/// number of the sharing that is currently in effect.
 async fn commit_at(
     consensus: &Consensus,
     dealer: MasterId,
@@ -344,11 +380,12 @@ async fn commit_at(
     }
 }
 
-/// Commits to the polynomial from which this master would deal its share of the sharing `from` in
-/// `sharing`.
+/// Returns this master's commitment as a dealer in the new `sharing` of the CA key. The commitment
+/// fixes the polynomial with which this master would split its current share, which belongs to
+/// sharing number `from`. It reveals no secret, so any master may request it.
 ///
-/// A commitment reveals no secret, so any master may ask. Fails if `from` is not in force, or if
-/// this master has lost its share.
+/// Fails if `sharing` involves too many masters, if there is no quorum, if sharing `from` is not in
+/// effect, or if this master's share is lost or damaged.
 pub async fn commit_here(
     consensus: &Consensus,
     from: u64,
@@ -363,41 +400,48 @@ pub async fn commit_here(
     }
 
     consensus.confirm(CONFIRM_WITHIN).await?;
-    let held = custody(consensus)?.holders;
-    if held.number != from {
+    let current = custody(consensus)?.holders;
+    if current.number != from {
         return Err(CaError::Rejected(format!(
             "the sharing {} of the CA's key is in force, not {from}",
-            held.number
+            current.number
         )));
     }
 
-    Ok(DealerCommitment::new(&own_share(consensus, &held)?, consensus.id(), &as_dealt(sharing)))
+    Ok(DealerCommitment::new(&own_share(consensus, &current)?, consensus.id(), &as_dealt(sharing)))
 }
 
-/// Returns this master's share, unless it is damaged: a damaged share must not make its holder look
-/// hostile.
-fn own_share(consensus: &Consensus, held: &Holders) -> Result<Share, CaError> {
-    let share = consensus.signer().share(held.number)?;
-    if held.share_of(consensus.id()) != Some(share.public_key()) {
+/// Returns this master's share of the CA key, after checking it against its public key in
+/// `current`.
+///
+/// Fails if the share is missing or damaged. Dealing from a damaged share would make this master
+/// look malicious.
+fn own_share(consensus: &Consensus, current: &Holders) -> Result<Share, CaError> {
+    let share = consensus.signer().share(current.number)?;
+    if current.share_of(consensus.id()) != Some(share.public_key()) {
         return Err(CaError::Share(format!(
             "this master's share of the sharing {} is damaged",
-            held.number
+            current.number
         )));
     }
     Ok(share)
 }
 
-/// Returns `sharing`, unless the planted bug gives every holder all of what a dealer has.
+/// Returns a copy of `sharing`. If a test has enabled the planted bug `WholeKeyEach`, the copy has
+/// a threshold of 1, so that every holder gets the complete key.
 fn as_dealt(sharing: &Sharing) -> Sharing {
     let threshold = if planted::is(Planted::WholeKeyEach) { 1 } else { sharing.threshold };
     Sharing { threshold, ..sharing.clone() }
 }
 
+/// Commits `command` to the log. Fails if it cannot be committed or the state machine rejects it.
 async fn propose(consensus: &Consensus, command: SecretCommand) -> Result<(), CaError> {
     let committed = consensus.propose(ProposeRequest::control(Command::Secret(command))).await;
     committed?.applied.map(drop).map_err(|refused| CaError::Rejected(refused.to_string()))
 }
 
+/// Requests that `holder`, which may be this master, forms its share for sharing `number`. Returns
+/// the public key of the new share.
 async fn form_at(
     consensus: &Consensus,
     holder: MasterId,
@@ -418,23 +462,28 @@ async fn form_at(
     }
 }
 
-/// Gathers this master's share of the sharing `number`, and answers its public half once it is on
-/// disk.
+/// Forms this master's new share of the CA key for sharing `number`, by fetching a part from each
+/// dealer and adding up the parts. Returns the share's public key once the share is on disk.
+/// Calling it again returns the same key.
+///
+/// Fails with `Dealers` if any dealer supplies no valid part. Fails with `Holder` if the sharing is
+/// not in progress or the share cannot be stored.
 pub async fn form_here(consensus: &Consensus, number: u64) -> Result<PublicKey, FormError> {
-    if let Ok(held) = consensus.signer().share(number) {
-        return Ok(held.public_key());
+    if let Ok(existing) = consensus.signer().share(number) {
+        return Ok(existing.public_key());
     }
 
     let (sharing, custody) =
         under_way(consensus, number).await.map_err(|error| FormError::Holder(error.to_string()))?;
 
+    // Fetch and verify a part from every dealer, concurrently.
     let dealers = sharing.dealers.iter().zip(&custody.commitments);
-    let asked =
+    let requests =
         dealers.map(|(dealer, commitment)| fetch_part(consensus, *dealer, number, commitment));
     let mut parts = Vec::new();
     let mut faults = Vec::new();
-    for (dealer, answer) in sharing.dealers.iter().zip(futures::future::join_all(asked).await) {
-        match answer {
+    for (dealer, result) in sharing.dealers.iter().zip(futures::future::join_all(requests).await) {
+        match result {
             Ok(part) => parts.push(part),
             Err(fault) => faults.push((*dealer, fault)),
         }
@@ -444,19 +493,20 @@ pub async fn form_here(consensus: &Consensus, number: u64) -> Result<PublicKey, 
         return Err(FormError::Dealers(faults));
     }
 
+    // Store the share before reporting success.
     let share = Share::add_up(&parts);
     let shares = Arc::clone(consensus.signer().shares());
     let bytes = share.to_bytes();
-    let in_force = custody.holders.number;
-    let keep = move || keep_share(&shares, in_force, number, &bytes);
-    let kept = consensus.group().machine().disk_work().run(keep).await;
-    kept.and_then(|kept| kept).map_err(|error| {
+    let current_number = custody.holders.number;
+    let store = move || keep_share(&shares, current_number, number, &bytes);
+    let stored = consensus.group().machine().disk_work().run(store).await;
+    stored.and_then(|stored| stored).map_err(|error| {
         FormError::Holder(format!("a share of the CA's key cannot be kept on disk: {error}"))
     })?;
     Ok(share.public_key())
 }
 
-/// Asks `dealer` for this master's part of the sharing `number`, and checks the part against the
+/// Requests this master's part of sharing `number` from `dealer`, and verifies the part against the
 /// dealer's `commitment`.
 async fn fetch_part(
     consensus: &Consensus,
@@ -483,19 +533,27 @@ async fn fetch_part(
     if commitment.fits_part(consensus.id(), &part) { Ok(part) } else { Err(DealerFault::Wrong) }
 }
 
-/// Keeps the share of the sharing `number`, and erases those of sharings that were given up before
-/// it. A later one may have been formed meanwhile, and stays.
+/// Stores `share` as this master's CA key share for sharing `number`.
+///
+/// Also erases the shares of abandoned sharings, whose numbers lie between `current_number` (the
+/// sharing in effect) and `number`. A share with a higher number may have been formed in the
+/// meantime, and is retained.
 fn keep_share(
     shares: &Keyring,
-    in_force: u64,
+    current_number: u64,
     number: u64,
     share: &Zeroizing<[u8; 32]>,
 ) -> std::io::Result<()> {
-    shares.retain(&|held| held <= in_force || held >= number)?;
+    shares.retain(&|stored| stored <= current_number || stored >= number)?;
     shares.keep(number, share)
 }
 
-/// What `holder` is given of this master's share.
+/// Splits this master's share of the CA key for sharing `number`, and returns the part for
+/// `holder`.
+///
+/// Fails with `Rejected` if that sharing is not in progress, if it does not name this master as a
+/// dealer and `holder` as a holder, or if its holders do not match the voters. Also fails without a
+/// quorum, or if this master's share is lost or damaged.
 pub async fn deal_here(
     consensus: &Consensus,
     holder: MasterId,
@@ -508,6 +566,7 @@ pub async fn deal_here(
         )));
     }
 
+    // Refuse holders other than the voters, so that a compromised leader cannot collect the key.
     let masters = in_place(consensus.tables())?.masters;
     let listed = masters
         .iter()
@@ -527,8 +586,10 @@ pub async fn deal_here(
     ))
 }
 
-/// Returns the sharing `number` if it is under way, with the custody as it was at the same point of
-/// the log.
+/// Catches up with the log and returns sharing `number` of the CA key, with the record of the key's
+/// holders from the same point in the log.
+///
+/// Fails if there is no quorum, or if that sharing is not the one in progress.
 async fn under_way(consensus: &Consensus, number: u64) -> Result<(Sharing, Custody), CaError> {
     consensus.confirm(CONFIRM_WITHIN).await?;
     let custody = custody(consensus)?;
@@ -540,27 +601,30 @@ async fn under_way(consensus: &Consensus, number: u64) -> Result<(Sharing, Custo
     }
 }
 
-/// Notes whether this master has lost its share. The leader reads that in its next probe, and
-/// shares the key out anew.
+/// Checks whether this master's share of the CA key is missing or damaged, and records the result.
+/// The leader learns of a lost share from its next probe and redistributes the shares.
 pub fn check_own_share(consensus: &Consensus) {
     let Ok(Custody { holders, .. }) = custody(consensus) else { return };
-    let held = consensus.signer().share(holders.number).ok().map(|share| share.public_key());
-    let is_lost = holders.share_of(consensus.id()).is_some_and(|public| held != Some(public));
+    let stored_key = consensus.signer().share(holders.number).ok().map(|share| share.public_key());
+    let is_lost = holders
+        .share_of(consensus.id())
+        .is_some_and(|expected_key| stored_key != Some(expected_key));
     consensus.signer().handle_lost_share(consensus.id(), is_lost.then_some(holders.number));
 }
 
-/// Erases shares that are in force no more.
+/// Erases this master's CA key shares that are older than the sharing in effect. A failure is only
+/// logged, so that a later call can retry.
 pub async fn forget_old(consensus: &Consensus) {
     let Ok(custody) = custody(consensus) else { return };
     let shares = Arc::clone(consensus.signer().shares());
     let number = custody.holders.number;
-    let forgotten = consensus
+    let erased = consensus
         .group()
         .machine()
         .disk_work()
-        .run(move || shares.retain(&|held| held >= number))
+        .run(move || shares.retain(&|stored| stored >= number))
         .await;
-    if let Err(error) = forgotten.and_then(|forgotten| forgotten) {
+    if let Err(error) = erased.and_then(|erased| erased) {
         tracing::warn!(%error, "an old share of the CA's key is still on the disk; trying again");
     }
 }
@@ -576,8 +640,8 @@ mod tests {
     #[test]
     fn shares_follow_the_voters_and_wait_for_no_absent_master() {
         let shares = [1, 2].map(|id| (MasterId(id), PublicKey([0; 32]))).to_vec();
-        let held = Holders { number: 1, threshold: 2, shares };
-        for (wanted, reachable, due) in [
+        let current = Holders { number: 1, threshold: 2, shares };
+        for (desired, reachable, expected) in [
             (&[1, 2][..], &[1, 2][..], false),
             (&[1, 2], &[1], false),
             (&[1, 2, 3], &[1, 2], false),
@@ -586,9 +650,9 @@ mod tests {
             (&[], &[1, 2], false),
         ] {
             assert_eq!(
-                is_due(&held, &ids(wanted), &ids(reachable), &ids(&[])),
-                due,
-                "{wanted:?} of {reachable:?}"
+                is_due(&current, &ids(desired), &ids(reachable), &ids(&[])),
+                expected,
+                "{desired:?} of {reachable:?}"
             );
         }
     }
@@ -596,24 +660,24 @@ mod tests {
     #[test]
     fn a_lost_share_and_a_threshold_above_the_majority_call_for_a_new_sharing() {
         let shares = [1, 2, 3].map(|id| (MasterId(id), PublicKey([0; 32]))).to_vec();
-        for (threshold, wanted, lost, due) in [
+        for (threshold, desired, lost, expected) in [
             (3, &[1, 2, 3, 5][..], &[][..], false),
             (3, &[1, 2, 3], &[], true),
             (2, &[1, 2, 3], &[], false),
             (2, &[1, 2, 3], &[2], true),
         ] {
-            let held = Holders { number: 1, threshold, shares: shares.clone() };
+            let current = Holders { number: 1, threshold, shares: shares.clone() };
             assert_eq!(
-                is_due(&held, &ids(wanted), &ids(&[1, 2, 3]), &ids(lost)),
-                due,
-                "{threshold} of {wanted:?}"
+                is_due(&current, &ids(desired), &ids(&[1, 2, 3]), &ids(lost)),
+                expected,
+                "{threshold} of {desired:?}"
             );
         }
     }
 
     #[test]
     fn a_dealer_deals_to_the_voters_and_follows_only_changes_that_the_master_list_wants() {
-        for (holders, listed, deals) in [
+        for (holders, listed, expected) in [
             (&[1, 2, 3][..], &[1, 2, 3][..], true),
             (&[3], &[1, 2, 3], false),
             (&[1, 3], &[1, 2, 3], false),
@@ -625,7 +689,7 @@ mod tests {
             let holders = Vec::from_iter(ids(holders));
             assert_eq!(
                 is_called_for(&holders, &ids(&[1, 2, 3]), &ids(listed)),
-                deals,
+                expected,
                 "{holders:?} of {listed:?}"
             );
         }

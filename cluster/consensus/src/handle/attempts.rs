@@ -1,9 +1,9 @@
-//! One proposal on its way into the log: sent to the current leader, and retried until its
-//! deadline.
+//! The retry loop that sends one proposal to the current leader until it commits or its deadline
+//! passes.
 //!
-//! **Invariants.** What was never handed to a log is refused ([`ProposeError::NoQuorum`],
-//! [`ProposeError::Busy`]); what may be in one is *unknown*. A proposal whose deadline has passed
-//! is not handed to any log any more.
+//! A proposal that never reached a log fails with a definite error, such as
+//! [`ProposeError::NoQuorum`] or [`ProposeError::Busy`]. One that may be in a log fails with
+//! [`ProposeError::Unknown`]. No attempt begins after the deadline.
 
 use super::{Consensus, LEADER_POLL, Lane, ProposeError};
 use crate::admission::rejections::{Queue, Reason};
@@ -15,113 +15,133 @@ use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::cast;
 use std::time::Duration;
 
-/// The attempts of one proposal.
+/// The parameters of the retry loop for one proposal.
 pub(super) struct Attempts<'a> {
     pub(super) consensus: &'a Consensus,
     pub(super) lane: Lane,
-    /// By this master's monotonic clock.
+    /// The time at which to give up, by this master's monotonic clock.
     pub(super) deadline: Duration,
 }
 
 impl Attempts<'_> {
+    /// Sends `proposal` to the current leader, retrying across elections until it commits.
+    ///
+    /// Fails when the deadline passes, the quorum is lost, the leader is busy or stays out of disk
+    /// space, or this master stops. The error is `Unknown` if any attempt may have reached a log.
     pub(super) async fn run(&self, proposal: Proposal) -> Result<Proposed, ProposeError> {
-        // Whether some log may hold it already.
-        let mut handed_over = false;
-        // A leader without room hands over to one that has some, which takes about an election.
-        let relieved = self.consensus.0.clock.monotonic() + self.consensus.patience();
+        // Whether an earlier attempt may have reached a leader's log.
+        let mut maybe_in_log = false;
+
+        // A leader that is short of disk space transfers leadership, which takes about as long as
+        // an election. Until then, a refusal for lack of space is retried.
+        let space_retry_deadline = self.consensus.0.clock.monotonic() + self.consensus.patience();
+
         loop {
             let inner = &self.consensus.0;
-            let state = inner.group.leading();
-            if state.is_stopped {
-                return Err(if handed_over {
+            let leadership = inner.group.leading();
+            if leadership.is_stopped {
+                return Err(if maybe_in_log {
                     ProposeError::Unknown
                 } else {
                     ProposeError::Stopped
                 });
             }
 
-            let left = self.deadline.saturating_sub(inner.clock.monotonic());
-            if left.is_zero() {
-                return Err(self.late(handed_over, state.leader.is_some()));
+            let remaining = self.deadline.saturating_sub(inner.clock.monotonic());
+            if remaining.is_zero() {
+                return Err(self.late(maybe_in_log, leadership.leader.is_some()));
             }
 
-            let outcome = match state.leader {
-                Some(_) if state.is_self => {
-                    self.consensus.propose_here(proposal.clone(), self.lane, left).await
+            // Make one attempt, either locally or by forwarding to the leader.
+            let outcome = match leadership.leader {
+                Some(_) if leadership.is_self => {
+                    self.consensus.propose_here(proposal.clone(), self.lane, remaining).await
                 }
-                // Boxed: its future is large, and the leader's own proposals would carry it too.
-                Some(leader) => Box::pin(self.forward(leader, &proposal, left)).await,
+                // Box the large forwarding future, so that it does not inflate the leader's own
+                // proposals too.
+                Some(leader) => Box::pin(self.forward(leader, &proposal, remaining)).await,
                 None => Err(ProposeRefusal::NotLeader(None)),
             };
 
             match outcome {
                 Ok(proposed) => return Ok(proposed),
-                Err(ProposeRefusal::Busy) if handed_over => return Err(ProposeError::Unknown),
+                Err(ProposeRefusal::Busy) if maybe_in_log => return Err(ProposeError::Unknown),
                 Err(ProposeRefusal::Busy) => return Err(ProposeError::Busy),
-                Err(ProposeRefusal::NoRoom(room)) if inner.clock.monotonic() >= relieved => {
-                    return Err(if handed_over {
+                Err(ProposeRefusal::NoRoom(disk))
+                    if inner.clock.monotonic() >= space_retry_deadline =>
+                {
+                    return Err(if maybe_in_log {
                         ProposeError::Unknown
                     } else {
-                        ProposeError::NoRoom(room)
+                        ProposeError::NoRoom(disk)
                     });
                 }
                 Err(ProposeRefusal::NoRoom(_)) => tokio::time::sleep(LEADER_POLL * 5).await,
-                Err(ProposeRefusal::Unknown) => handed_over = true,
+                Err(ProposeRefusal::Unknown) => maybe_in_log = true,
                 Err(ProposeRefusal::NoQuorum | ProposeRefusal::NotLeader(_)) => {}
             }
 
+            // Wait for a change of leader and retry, unless the quorum has been gone for too long.
             if self.consensus.is_lost() {
                 inner.rejections.refuse(Reason::NoQuorum);
-                return Err(if handed_over {
+                return Err(if maybe_in_log {
                     ProposeError::Unknown
                 } else {
                     ProposeError::NoQuorum
                 });
             }
 
-            inner.group.changed(LEADER_POLL.min(left)).await;
+            inner.group.changed(LEADER_POLL.min(remaining)).await;
         }
     }
 
-    /// What a proposal has come to when its time is over.
-    fn late(&self, handed_over: bool, led: bool) -> ProposeError {
-        if handed_over {
+    /// Returns the error for a proposal whose deadline has passed. If the proposal cannot be in any
+    /// log, it is also counted as expired.
+    fn late(&self, maybe_in_log: bool, has_leader: bool) -> ProposeError {
+        if maybe_in_log {
             return ProposeError::Unknown;
         }
         self.consensus.0.rejections.expire(Queue::Lane);
-        if led { ProposeError::Busy } else { ProposeError::NoQuorum }
+        if has_leader { ProposeError::Busy } else { ProposeError::NoQuorum }
     }
 
+    /// Sends `proposal` to `leader` once and returns the outcome.
+    ///
+    /// Fails with `NotLeader` if the leader certainly did not process the proposal, so that the
+    /// caller retries. Fails with `Unknown` if it may have. The leader's own refusals are passed
+    /// on.
     async fn forward(
         &self,
         leader: MasterId,
         proposal: &Proposal,
-        left: Duration,
+        remaining: Duration,
     ) -> Result<Proposed, ProposeRefusal> {
         let inner = &self.consensus.0;
         let bulk = self.lane == Lane::Bulk;
-        let _turn = match bulk {
-            true => match tokio::time::timeout(left, inner.lanes.forwarded.acquire()).await {
-                Ok(turn) => Some(turn.map_err(|_| ProposeRefusal::Busy)?),
-                // Nothing was sent; the next look at the clock ends it.
+
+        // Only a limited number of bulk proposals may be on their way to the leader at a time.
+        let _permit = match bulk {
+            true => match tokio::time::timeout(remaining, inner.lanes.forwarded.acquire()).await {
+                Ok(permit) => Some(permit.map_err(|_| ProposeRefusal::Busy)?),
+                // Nothing was sent. The caller's loop will see that the deadline has passed.
                 Err(_) => return Err(ProposeRefusal::NotLeader(None)),
             },
             false => None,
         };
 
-        let left = self.deadline.saturating_sub(inner.clock.monotonic());
+        let remaining = self.deadline.saturating_sub(inner.clock.monotonic());
 
-        // One attempt is bounded well below the whole, so that a frozen leader costs one attempt,
-        // not the proposal.
-        let within = left.min(self.consensus.patience());
+        // Limit one attempt to much less than the total time, so that there is time to retry if the
+        // leader is frozen.
+        let timeout = remaining.min(self.consensus.patience());
         let request = Request::Propose {
             proposal: Box::new(proposal.clone()),
             bulk,
-            deadline_ms: cast::millis(within),
+            deadline_ms: cast::millis(timeout),
         };
 
         let channel = if bulk { Channel::Bulk } else { Channel::Work };
-        match inner.mesh.ask(leader, channel, &request, within).await {
+        match inner.mesh.ask(leader, channel, &request, timeout).await {
             Ok(Response::Proposed(outcome)) => outcome,
             // The leader dropped it unprocessed.
             Ok(Response::Failed(cause)) => {
@@ -129,7 +149,11 @@ impl Attempts<'_> {
                 Err(ProposeRefusal::NotLeader(None))
             }
             Ok(other) => {
-                tracing::warn!(%leader, ?other, "the leader answered a proposal with something else");
+                tracing::warn!(
+                    %leader,
+                    ?other,
+                    "the leader answered a proposal with something else"
+                );
                 Err(ProposeRefusal::Unknown)
             }
             Err(MeshError::Unanswered { .. }) => Err(ProposeRefusal::Unknown),
@@ -143,8 +167,8 @@ impl Attempts<'_> {
 impl From<ProposeError> for ApiError {
     fn from(error: ProposeError) -> Self {
         let (code, message) = match error {
-            ProposeError::NoRoom(room) => {
-                return Self::new(ApiErrorCode::Busy, format!("{room}; nothing was written"));
+            ProposeError::NoRoom(disk) => {
+                return Self::new(ApiErrorCode::Busy, format!("{disk}; nothing was written"));
             }
             ProposeError::NoQuorum => (
                 ApiErrorCode::NoQuorum,

@@ -1,8 +1,9 @@
-//! Batched ReadIndex: confirms for many callers at once that this master's copy is current.
+//! Batched Raft ReadIndex, which confirms for many callers at once that this master's tables are up
+//! to date.
 //!
-//! **Invariants.** A question is answered by a ReadIndex that began after it was asked. What is
-//! asked while one is under way waits for the next, together: a herd costs a few round trips, not
-//! one each. Every question has its own deadline.
+//! Each request is served by a ReadIndex that began after the request was made. Requests that queue
+//! up in the meantime share the next ReadIndex, so a burst of callers costs only a few round trips.
+//! Each request has its own deadline.
 
 use super::{Consensus, LEADER_POLL, ProposeError};
 use crate::mesh::message::{Channel, Request, Response};
@@ -13,51 +14,58 @@ use saltern_wire::LogIndex;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Questions that wait. More are refused: a longer queue would not be served any faster.
+/// The maximum number of callers that wait for a ReadIndex. More are refused, because a longer
+/// queue would not be served any faster.
 const WAITING_MAX: usize = 8192;
 
-/// Questions that go together.
+/// The maximum number of callers that share one ReadIndex.
 const TOGETHER_MAX: usize = 1024;
 
-/// ReadIndexes under way at one time: enough for one to begin every few milliseconds at the longest
-/// round trips.
+/// The maximum number of ReadIndex rounds in flight. This is enough to start one every few
+/// milliseconds, even with the longest round trips.
 const UNDER_WAY_MAX: usize = 8;
 
+/// One caller's request to confirm that this master's tables are up to date.
 struct Question {
-    /// By this master's monotonic clock.
+    /// The time at which the caller gives up, by this master's monotonic clock.
     deadline: Duration,
     answer: oneshot::Sender<Result<LogIndex, ProposeError>>,
 }
 
-/// The handle of the duty that asks.
+/// The queue of requests for the background task that performs batched ReadIndex rounds.
 pub(super) struct Confirmations {
     questions: mpsc::Sender<Question>,
+    /// The receiving end, until the background task takes it.
     waiting: Mutex<Option<mpsc::Receiver<Question>>>,
 }
 
 impl Default for Confirmations {
     fn default() -> Self {
-        let (questions, waiting) = mpsc::channel(WAITING_MAX);
-        Self { questions, waiting: Mutex::new(Some(waiting)) }
+        let (sender, receiver) = mpsc::channel(WAITING_MAX);
+        Self { questions: sender, waiting: Mutex::new(Some(receiver)) }
     }
 }
 
 impl Consensus {
-    /// ReadIndex: returns once everything that was acknowledged anywhere before the call is applied
-    /// here.
-    pub async fn confirm(&self, within: Duration) -> Result<LogIndex, ProposeError> {
-        let (answer, answered) = oneshot::channel();
-        let asked = self.clock().monotonic();
-        let deadline = asked + within;
-        let question = Question { deadline, answer };
-        self.0.confirmations.questions.try_send(question).map_err(|_| ProposeError::Busy)?;
+    /// Waits until this master has applied every write that any master acknowledged before this
+    /// call (Raft's ReadIndex). Returns the confirmed log index. Reads after this call are
+    /// linearizable.
+    ///
+    /// Fails with `NoQuorum` if `timeout` passes first, with `Busy` if too many callers are
+    /// waiting, and with `Stopped` if the master is stopping.
+    pub async fn confirm(&self, timeout: Duration) -> Result<LogIndex, ProposeError> {
+        let (reply, response) = oneshot::channel();
+        let requested_at = self.clock().monotonic();
+        let deadline = requested_at + timeout;
+        let request = Question { deadline, answer: reply };
+        self.0.confirmations.questions.try_send(request).map_err(|_| ProposeError::Busy)?;
 
-        match tokio::time::timeout(within, answered).await {
+        match tokio::time::timeout(timeout, response).await {
             Ok(Ok(outcome)) => {
                 if outcome.is_ok() {
                     // The confirmation holds for every reader on this master, not only for this
                     // caller.
-                    self.contact().handle_confirmed(asked);
+                    self.contact().handle_confirmed(requested_at);
                 }
                 outcome
             }
@@ -66,47 +74,53 @@ impl Consensus {
         }
     }
 
-    /// Answers the queued questions. A duty; it is started once.
+    /// Runs the background task that serves [`Self::confirm`] calls in batches. Start it only once.
+    /// A second call logs an error and returns.
     pub async fn confirm_all(self) {
-        let waiting = self.0.confirmations.waiting.lock().take();
-        let Some(mut waiting) = waiting else {
-            return tracing::error!("confirmations were started twice: the first ones go on");
+        let queue = self.0.confirmations.waiting.lock().take();
+        let Some(mut queue) = queue else {
+            tracing::error!("confirmations were started twice: the first ones go on");
+            return;
         };
 
-        let mut under_way = FuturesUnordered::new();
-        let mut asked = Vec::new();
+        // Drive the rounds in flight. While there is capacity, start a new round for all
+        // requests that have queued up.
+        let mut in_flight = FuturesUnordered::new();
+        let mut batch = Vec::new();
         loop {
-            let room = under_way.len() < UNDER_WAY_MAX;
+            let has_capacity = in_flight.len() < UNDER_WAY_MAX;
             tokio::select! {
                 biased;
-                Some(()) = under_way.next() => {}
-                count = waiting.recv_many(&mut asked, TOGETHER_MAX), if room => {
+                Some(()) = in_flight.next() => {}
+                count = queue.recv_many(&mut batch, TOGETHER_MAX), if has_capacity => {
                     if count == 0 {
                         return;
                     }
-                    under_way.push(self.answer(std::mem::take(&mut asked)));
+                    in_flight.push(self.answer(std::mem::take(&mut batch)));
                 }
             }
         }
     }
 
-    /// Asks for all of these together, as long as the most patient of them waits. The others have
-    /// timers of their own.
-    async fn answer(&self, questions: Vec<Question>) {
+    /// Performs one ReadIndex for all `requests` and sends each caller the result. Keeps trying
+    /// until the latest of their deadlines. Callers with earlier deadlines time out on their own.
+    async fn answer(&self, requests: Vec<Question>) {
         let now = self.clock().monotonic();
-        let deadline = questions.iter().map(|question| question.deadline).max().unwrap_or(now);
+        let deadline = requests.iter().map(|request| request.deadline).max().unwrap_or(now);
         let outcome = self.ask_until(deadline).await;
-        for question in questions {
+        for request in requests {
             // A waiter that is gone has already reported its timeout.
-            let _ = question.answer.send(outcome.clone());
+            let _ = request.answer.send(outcome.clone());
         }
     }
 
+    /// Obtains a read index from the leader, retrying as needed, and waits until it is applied
+    /// here. Fails with `NoQuorum` at `deadline`.
     async fn ask_until(&self, deadline: Duration) -> Result<LogIndex, ProposeError> {
         loop {
             if let Some(revision) = self.read_index().await {
-                let left = deadline.saturating_sub(self.clock().monotonic());
-                self.reach(revision, left).await.map_err(|_| ProposeError::NoQuorum)?;
+                let remaining = deadline.saturating_sub(self.clock().monotonic());
+                self.reach(revision, remaining).await.map_err(|_| ProposeError::NoQuorum)?;
                 return Ok(revision);
             }
             if self.clock().monotonic() >= deadline {
@@ -116,21 +130,30 @@ impl Consensus {
         }
     }
 
+    /// Makes one attempt to get a read index from the leader. Returns `None` if there is no leader
+    /// or the attempt fails.
     async fn read_index(&self) -> Option<LogIndex> {
-        let state = self.0.group.leading();
-        if state.is_self {
+        let leadership = self.0.group.leading();
+        if leadership.is_self {
             return self.read_index_here().await;
         }
 
-        let reply =
-            self.0.mesh.ask(state.leader?, Channel::Work, &Request::ReadIndex, self.lease()).await;
+        let reply = self
+            .0
+            .mesh
+            .ask(leadership.leader?, Channel::Work, &Request::ReadIndex, self.lease())
+            .await;
         match reply {
             Ok(Response::ReadIndex(revision)) => revision,
             _ => None,
         }
     }
 
+    /// Confirms with a majority that this master is still the leader, and returns its read index.
     /// Serves [`Request::ReadIndex`].
+    ///
+    /// Returns `None` if this master is not the leader, or if no majority confirms within the
+    /// lease.
     pub async fn read_index_here(&self) -> Option<LogIndex> {
         tokio::time::timeout(self.lease(), self.0.group.read_index()).await.ok()?.ok()
     }

@@ -1,102 +1,115 @@
-//! Whether this master's copy may be called fresh: a pure judgement, and the task that feeds it.
+//! Decides whether this master's tables are *fresh*, which means that they were up to date less
+//! than a lease ago. The decision is pure, and a background task supplies its input.
 //!
 //! ```text
-//!   heard ──gap── heard again ── asks a majority how far the truth is ── applied that far: confirmed
-//!   fresh          stale            stale                                  fresh
+//!   in contact ── gap ── in contact again ── ReadIndex sent ── ReadIndex applied
+//!   fresh         stale  stale               stale             fresh
 //! ```
 //!
-//! **Invariants.** Contact makes a follower fresh only if it has applied what its leader had
-//! committed within the lease, and no gap lies between it and a confirmation that was asked for
-//! after the last gap: the first words after a gap may have lain in a queue for as long as the gap
-//! was. A leader counts acknowledgements of what it sent itself, and nothing before it has applied
-//! an entry of its own term: until then its predecessor may have acknowledged more than it knows.
+//! A follower is fresh only if it has applied what its leader had committed within the lease. After
+//! a gap in contact, it must also complete a ReadIndex that began after the gap. The reason is that
+//! the first messages after a gap may have been queued for the entire gap.
+//!
+//! A leader relies on the acknowledgements of its own messages, but only once it has applied an
+//! entry of its own term. Until then, its predecessor may have acknowledged writes that it has not
+//! applied.
 
 use super::{Consensus, LEADER_POLL};
 use parking_lot::MutexGuard;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// What is known about this master's contact.
+/// The state for deciding whether this master's tables are fresh. All times are monotonic.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Contact {
-    /// When the newest confirmation was asked for; zero if never.
+    /// The time at which the newest successful ReadIndex was requested, or zero if there was none.
     confirmed: Duration,
-    /// Until when the copy was current at least.
+    /// The latest time at which the tables are known to have been up to date.
     current: Duration,
 }
 
-/// What makes a copy current, in this process's monotonic time.
+/// The evidence from Raft that this master's tables are up to date. All times are monotonic.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Sound {
-    /// This master leads.
+    /// This master is the leader.
     Leads {
-        /// Whether it has applied an entry of its term, and with it all that its predecessors
-        /// acknowledged.
+        /// Whether the leader has applied an entry of its own term, and so everything that its
+        /// predecessors acknowledged.
         settled: bool,
-        /// When a majority last acknowledged that it leads.
+        /// The time at which a majority last acknowledged this master as the leader.
         acknowledged: Duration,
     },
-    /// This master follows.
+    /// This master is a follower.
     Follows {
-        /// Since when a leader is heard without a gap; zero if none ever was.
+        /// The start of the current uninterrupted contact with a leader, or zero if there has never
+        /// been any.
         since: Duration,
-        /// When the leader last said that it had committed no more than what is applied here.
+        /// The last time at which this master had applied everything that the leader reported as
+        /// committed.
         current: Option<Duration>,
     },
 }
 
 impl Contact {
-    /// A master that starts at `now` and has heard no peer yet.
+    /// Creates the tracker for a master that starts at `now` and has had no contact with a peer
+    /// yet.
     pub(super) fn new(now: Duration) -> Self {
         Self { confirmed: Duration::ZERO, current: now }
     }
 
-    /// Everything acknowledged anywhere before `asked` is applied here.
-    pub(super) fn handle_confirmed(&mut self, asked: Duration) {
-        self.confirmed = self.confirmed.max(asked);
-        self.current = self.current.max(asked);
+    /// Records a successful ReadIndex. Every write acknowledged anywhere before `requested_at` is
+    /// now applied here.
+    pub(super) fn handle_confirmed(&mut self, requested_at: Duration) {
+        self.confirmed = self.confirmed.max(requested_at);
+        self.current = self.current.max(requested_at);
     }
 
-    /// Whether what was heard without a gap `since` then needs no other confirmation.
+    /// Returns whether the period of leader contact that began at `since` needs no further
+    /// ReadIndex. That is so if one was requested since then, or if `since` is zero because there
+    /// has never been contact.
     pub(super) fn is_confirmed(&self, since: Duration) -> bool {
         since.is_zero() || self.confirmed >= since
     }
 
-    /// How old the copy may be at `now`. Below `lease` it is fresh.
-    pub(super) fn age(&mut self, now: Duration, sound: Sound, lease: Duration) -> Duration {
-        let (sound, current) = match sound {
+    /// Updates the tracker with `evidence` and returns how stale this master's tables may be at
+    /// `now`. An age below `lease` means fresh.
+    ///
+    /// The age is at least `lease` if the evidence cannot be trusted yet, because a leader has
+    /// applied nothing in its term or a follower has not completed a ReadIndex since its last gap
+    /// in contact.
+    pub(super) fn age(&mut self, now: Duration, evidence: Sound, lease: Duration) -> Duration {
+        let (is_trusted, up_to_date_at) = match evidence {
             Sound::Leads { settled, acknowledged } => (settled, Some(acknowledged)),
             Sound::Follows { since, current } => {
                 (!since.is_zero() && self.is_confirmed(since), current)
             }
         };
 
-        if sound && let Some(current) = current {
-            self.current = self.current.max(current);
+        if is_trusted && let Some(up_to_date_at) = up_to_date_at {
+            self.current = self.current.max(up_to_date_at);
         }
 
         let age = now.saturating_sub(self.current);
 
-        // Not below the lease, however short the gap was: it is not known what it hid.
-        if sound { age } else { age.max(lease) }
+        // Even a short gap in contact may have hidden writes, so never report fresh after one.
+        if is_trusted { age } else { age.max(lease) }
     }
 }
 
 impl Consensus {
-    /// Each time a leader is heard again after a gap, asks a majority for how far the truth has
-    /// come and waits until that is applied here. Until then nothing here is fresh. Runs until
-    /// `stop`.
+    /// Runs the background task that performs a ReadIndex whenever contact with a leader resumes
+    /// after a gap. This master's tables count as stale until that ReadIndex succeeds. Runs until
+    /// `stop` is cancelled.
     pub async fn follow_contact(self, stop: CancellationToken) {
         let mut since = self.0.group.heard_since();
-        let follow = async {
-            while let Ok(regained) =
+        let confirm_after_gaps = async {
+            while let Ok(regained_at) =
                 since.wait_for(|since| !self.contact().is_confirmed(*since)).await.map(|at| *at)
             {
-                let asked = self.0.clock.monotonic();
+                let requested_at = self.0.clock.monotonic();
                 match self.confirm(self.patience()).await {
-                    Ok(_) => self.contact().handle_confirmed(asked.max(regained)),
-                    // The leader is gone again, or this master is far behind: what was heard is
-                    // believed no more than before.
+                    Ok(_) => self.contact().handle_confirmed(requested_at.max(regained_at)),
+                    // The leader is gone again, or this master is far behind. Stay stale and retry.
                     Err(error) => {
                         tracing::debug!(%error, "contact to a majority is not confirmed yet");
                         tokio::time::sleep(LEADER_POLL).await;
@@ -107,10 +120,11 @@ impl Consensus {
 
         tokio::select! {
             () = stop.cancelled() => {}
-            () = follow => {}
+            () = confirm_after_gaps => {}
         }
     }
 
+    /// Locks and returns the freshness tracker.
     pub(super) fn contact(&self) -> MutexGuard<'_, Contact> {
         self.0.contact.lock()
     }
@@ -126,8 +140,10 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    fn follows(since: u64, current: u64) -> Sound {
-        Sound::Follows { since: at(since), current: Some(at(current)) }
+    /// Returns the evidence of a follower that has had leader contact since `since_ms` and was last
+    /// caught up at `caught_up_ms`.
+    fn follows(since_ms: u64, caught_up_ms: u64) -> Sound {
+        Sound::Follows { since: at(since_ms), current: Some(at(caught_up_ms)) }
     }
 
     #[test]
@@ -140,7 +156,8 @@ mod tests {
             "no gap since it was confirmed"
         );
 
-        // Frozen for eight seconds; then it reads what the leader sent before.
+        // The master was frozen for eight seconds, and now reads messages that the leader sent
+        // earlier.
         assert_eq!(
             contact.age(at(9_001), follows(9_000, 9_000), LEASE),
             at(9_001 - 990),
@@ -171,14 +188,18 @@ mod tests {
     fn a_follower_that_hears_its_leader_and_applies_nothing_grows_old() {
         let mut contact = Contact::new(at(0));
         contact.handle_confirmed(at(100));
-        let silent = Sound::Follows { since: at(90), current: None };
-        assert_eq!(contact.age(at(3_000), silent, LEASE), at(2_900));
+        let not_caught_up = Sound::Follows { since: at(90), current: None };
+        assert_eq!(contact.age(at(3_000), not_caught_up, LEASE), at(2_900));
         assert_eq!(
             contact.age(at(9_000), follows(90, 200), LEASE),
             at(8_800),
             "it has applied what was committed at 200 ms"
         );
-        assert_eq!(contact.age(at(9_001), silent, LEASE), at(8_801), "and does not forget it");
+        assert_eq!(
+            contact.age(at(9_001), not_caught_up, LEASE),
+            at(8_801),
+            "and does not forget it"
+        );
     }
 
     #[test]

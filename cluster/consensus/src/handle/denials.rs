@@ -1,5 +1,5 @@
-//! Denied requests: detected before anything is written, and noted in the audit log, each kind
-//! under a rate limit of its own.
+//! Permission checks before a proposal is written, and audit log entries for denied requests. Each
+//! kind of denial has its own rate limit, so that repeated attempts cannot fill the audit log.
 
 use super::{Consensus, ProposeRequest};
 use crate::admission::Client;
@@ -11,45 +11,50 @@ use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::audit::words;
 use std::time::Duration;
 
-/// Refusals of one operator that a master notes in the audit log at once; from then on, one in
-/// [`DENIAL_EVERY`].
+/// The number of denied requests by one operator that a master writes to the audit log in a burst.
+/// After that, it writes one per [`DENIAL_INTERVAL`].
 const DENIALS_BURST: u32 = 20;
 
-/// An entry stays for its time, however many there are: at this pace, a caller that keeps trying
-/// puts 1,440 a day there.
+/// The interval between audit log entries for an operator whose requests keep being denied. Audit
+/// entries are retained for a fixed time regardless of their number, so this limits one operator to
+/// 1,440 entries a day.
 const DENIAL_EVERY: Duration = Duration::from_secs(60);
 
-/// Operators whose refusals are counted: as many as there may be tokens.
+/// The maximum number of operators whose denied requests are rate-limited separately. It equals the
+/// maximum number of tokens.
 const OPERATORS_MAX: usize = 1024;
 
-/// Machines that one master notes at once because they were not let in as masters; from then on,
-/// one in [`STRANGER_EVERY`].
+/// The number of refused attempts to join the cluster that a master writes to the audit log in a
+/// burst. After that, it writes one per [`JOIN_REFUSAL_INTERVAL`].
 const STRANGERS_BURST: u32 = 20;
 
-/// Any machine may ask to join: at this pace, strangers put 1,440 entries a day into the audit log
-/// through one master.
+/// The interval between audit log entries for refused attempts to join the cluster. Any machine can
+/// make such an attempt, so this limits them to 1,440 entries a day through each master.
 const STRANGER_EVERY: Duration = Duration::from_secs(60);
 
-/// How long the note of a refusal may take: the refused caller waits for it.
+/// The timeout for writing a denial to the audit log. It is short because the denied caller waits
+/// for the write.
 const DENIAL_WITHIN: Duration = Duration::from_secs(2);
 
-/// How often one master notes what it refused.
+/// The rate limits on how often a master writes denied requests to the audit log.
 pub(super) struct Denials {
     operators: Buckets<String>,
+    /// The limit for refused joins by unauthenticated machines.
     strangers: Bucket,
+    /// The limit for refused rejoins by former masters.
     masters: Bucket,
 }
 
-/// Who was not let in as a master.
+/// A machine whose request to join the cluster as a master was refused.
 pub enum RefusedJoiner {
     /// An unauthenticated machine.
     Stranger(Client),
-    /// One that was this master.
+    /// A machine that tried to rejoin and previously had this master id.
     Master(MasterId),
 }
 
 impl Denials {
-    /// Nothing was refused until `now`.
+    /// Creates the rate limits with their full bursts available at `now`.
     pub(super) fn new(now: Duration) -> Self {
         let joiners = || Bucket::every(STRANGER_EVERY, STRANGERS_BURST, now);
         let operator = Bucket::every(DENIAL_EVERY, DENIALS_BURST, now);
@@ -62,18 +67,19 @@ impl Denials {
 }
 
 impl Consensus {
-    /// Puts what `actor` was denied into the audit log, unless that happens too often: a caller
-    /// that keeps trying must not fill it.
-    pub async fn note_denied(&self, actor: Actor, action: String, target: String, cause: String) {
+    /// Writes to the audit log that `actor` was denied `action` on `target`. The entry is skipped
+    /// if the actor is denied too often, so that repeated attempts cannot fill the log.
+    pub async fn note_denied(&self, actor: Actor, action: String, target: String, reason: String) {
         let now = self.0.clock.monotonic();
         if self.0.denials.lock().operators.take(actor.name.clone(), now) {
-            self.note_refusal(actor, action, target, cause).await;
+            self.note_refusal(actor, action, target, reason).await;
         }
     }
 
-    /// Puts into the log of this master and into the audit log that a machine was not let in as the
-    /// master `name`, unless that happens too often. A refusal that has its cause in this master
-    /// says nothing about the joiner, and is not noted.
+    /// Records in this master's own log and in the audit log that a machine was not allowed to join
+    /// as the master `name`. The records are rate-limited.
+    ///
+    /// Only failures that the joiner caused (`Denied`, `Conflict` and `Invalid`) are recorded.
     pub async fn note_refused_joiner(
         &self,
         refused: RefusedJoiner,
@@ -87,8 +93,9 @@ impl Consensus {
             return;
         }
 
+        // Joins and rejoins have separate rate limits.
         let now = self.0.clock.monotonic();
-        let (who, action, is_due) = {
+        let (who, action, within_limit) = {
             let mut denials = self.0.denials.lock();
             match refused {
                 RefusedJoiner::Stranger(client) => {
@@ -100,7 +107,7 @@ impl Consensus {
             }
         };
 
-        if is_due {
+        if within_limit {
             let name = words(name);
             let reason = words(&failure.message);
             tracing::warn!(who, name, reason, "refused a machine that wants to be a master");
@@ -109,17 +116,19 @@ impl Consensus {
         }
     }
 
-    async fn note_refusal(&self, actor: Actor, action: String, target: String, cause: String) {
-        let note = Command::Audit(AuditCommand::Note { action, target, outcome: Some(cause) });
-        // If the audit write fails we only log it: the request was refused anyway.
+    /// Commits an audit log entry for a refused request. A failure is only logged.
+    async fn note_refusal(&self, actor: Actor, action: String, target: String, reason: String) {
+        let note = Command::Audit(AuditCommand::Note { action, target, outcome: Some(reason) });
         let write = ProposeRequest::control(note).on_behalf_of(actor).within(DENIAL_WITHIN);
         if let Err(error) = self.propose(write).await {
             tracing::warn!(%error, "a refusal is not in the audit log");
         }
     }
 
-    /// Whether `actor` may have `command` carried out, as far as is known here. A copy that cannot
-    /// be read decides nothing: apply does.
+    /// Checks against this master's tables that `actor` has permission to issue `command`.
+    ///
+    /// If the tables cannot be read, the check passes. The state machine checks again when it
+    /// applies the entry.
     pub(super) fn permit(&self, actor: &Actor, command: &Command) -> Result<(), CommandError> {
         self.tables().permit(actor, command, self.now()).unwrap_or(Ok(()))
     }

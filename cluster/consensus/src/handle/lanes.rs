@@ -1,13 +1,15 @@
-//! The two lanes of proposals: control always goes before bulk.
+//! The two lanes in which proposals queue at the leader. Control commands (keys, jobs, membership)
+//! always take priority over bulk data (returns, mine values, facts).
 //!
 //! ```text
-//!   control ──▶ a place at once, or busy ──────────────────────▶ the log
-//!   bulk    ──▶ a place to wait in, or busy ──▶ one of few turns ─▶ the log
+//!   control ─▶ a slot at once, or busy ───────────────────────▶ the log
+//!   bulk    ─▶ a waiting slot, or busy ─▶ one of a few slots ─▶ the log
 //! ```
 //!
-//! **Invariants.** Control never waits for bulk: no more than [`BULK_IN_FLIGHT_MAX`] bulk entries,
-//! each bounded in bytes, are in flight at one time. While the engine lets writes wait, bulk is
-//! refused as busy: minions keep what they have. What waits is bounded, and by its own deadline.
+//! A control proposal never waits for a bulk slot. At most [`BULK_IN_FLIGHT_MAX`] bulk entries are
+//! in flight, each limited in size. While the storage engine stalls writes, bulk proposals are
+//! refused as busy, and minions retain their data. The number of waiting proposals is bounded, and
+//! each waits only until its own deadline.
 
 use super::{Consensus, Lane};
 use crate::admission::rejections::{Queue, Reason};
@@ -16,31 +18,35 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Bulk entries on their way at one time at the leader: control never waits behind more.
+/// The maximum number of bulk entries (such as job returns) in flight at the leader. A control
+/// entry never queues behind more than these.
 const BULK_IN_FLIGHT_MAX: usize = 8;
 
-/// Control entries on their way at one time; more are refused as busy. A thousand writers at the
-/// leader, and as many again by way of the other masters.
+/// The maximum number of control entries in flight at the leader. More are refused as busy. This
+/// allows for a thousand writers on the leader and another thousand through the other masters.
 const CONTROL_IN_FLIGHT_MAX: usize = 2048;
 
-/// Bulk proposals that may wait for their turn; more are refused as busy.
+/// The maximum number of bulk proposals that wait for a slot at the leader. More are refused as
+/// busy.
 const BULK_WAITING_MAX: usize = 1024;
 
-/// Bulk proposals that one master has on their way to the leader at one time: as many as keep a
-/// slow link busy. They have a connection of their own, and share the link with control.
+/// The maximum number of bulk proposals that a follower forwards to the leader at a time. This is
+/// enough to keep a slow link busy. Bulk proposals have their own connection, but share the link's
+/// bandwidth with control proposals.
 const BULK_FORWARDED_MAX: usize = 32;
 
-/// How long a look at the engines counts: they need a mutex of theirs for it.
+/// The time for which the result of a write stall check is cached. The check locks a mutex in the
+/// storage engine, so it is not done for every proposal.
 const STALL_COUNTS: Duration = Duration::from_millis(100);
 
-/// Who has a place.
+/// The semaphores that limit how many control and bulk proposals are in progress.
 pub(super) struct Lanes {
     control: Semaphore,
     bulk: Semaphore,
     bulk_waiting: Semaphore,
-    /// Places for bulk proposals on the way to the leader.
+    /// The slots for bulk proposals that are being forwarded to the leader.
     pub(super) forwarded: Semaphore,
-    /// Whether writes were stalled, and when that was seen.
+    /// The cached result of the last write stall check, with its monotonic time.
     stalled: Mutex<Option<(bool, Duration)>>,
 }
 
@@ -57,12 +63,15 @@ impl Default for Lanes {
 }
 
 impl Consensus {
-    /// A place in a lane: control has many and never waits, bulk has few and waits for one of them,
-    /// at most `within`.
+    /// Acquires a slot for one proposal in `lane`. A control proposal never waits. A bulk proposal
+    /// waits for at most `timeout`.
+    ///
+    /// Fails with `Busy` if the lane is full or the wait times out, and for a bulk proposal if the
+    /// storage engine is stalling writes.
     pub(super) async fn turn(
         &self,
         lane: Lane,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<SemaphorePermit<'_>, ProposeRefusal> {
         let lanes = &self.0.lanes;
         let busy = |reason| {
@@ -77,8 +86,8 @@ impl Consensus {
                 let _waiting =
                     lanes.bulk_waiting.try_acquire().map_err(|_| busy(Reason::BulkLane))?;
 
-                match tokio::time::timeout(within, lanes.bulk.acquire()).await {
-                    Ok(turn) => turn.map_err(|_| ProposeRefusal::Busy),
+                match tokio::time::timeout(timeout, lanes.bulk.acquire()).await {
+                    Ok(permit) => permit.map_err(|_| ProposeRefusal::Busy),
                     Err(_) => {
                         self.0.rejections.expire(Queue::Lane);
                         Err(ProposeRefusal::Busy)
@@ -88,24 +97,28 @@ impl Consensus {
         }
     }
 
-    /// Whether writes to this master's log or tables wait until the engine has caught up. What
-    /// waits behind them would wait for an unknown time; control, which is little, still goes.
+    /// Returns whether the storage engine is stalling writes to this master's log or tables until
+    /// it has caught up. The result is cached briefly.
+    ///
+    /// A stall can last indefinitely, so bulk proposals are refused during one. Control proposals
+    /// are small and are still accepted.
     fn is_stalled(&self) -> bool {
         let now = self.0.clock.monotonic();
-        let mut known = self.0.lanes.stalled.lock();
-        match *known {
-            Some((stalled, at)) if now.saturating_sub(at) < STALL_COUNTS => stalled,
+        let mut cached = self.0.lanes.stalled.lock();
+        match *cached {
+            Some((stalled, checked_at)) if now.saturating_sub(checked_at) < STALL_COUNTS => stalled,
             _ => {
                 let stalled = self.0.group.pressures().iter().any(|(_, pressure)| pressure.stopped);
-                *known = Some((stalled, now));
+                *cached = Some((stalled, now));
                 stalled
             }
         }
     }
 
-    /// Proposals that have a place in a lane now: control, bulk.
+    /// Returns the number of proposals in flight in each lane, as `(control, bulk)`.
     pub fn lanes(&self) -> (usize, usize) {
-        let taken = |all: usize, lane: &Semaphore| all.saturating_sub(lane.available_permits());
+        let taken =
+            |capacity: usize, lane: &Semaphore| capacity.saturating_sub(lane.available_permits());
         let lanes = &self.0.lanes;
         (taken(CONTROL_IN_FLIGHT_MAX, &lanes.control), taken(BULK_IN_FLIGHT_MAX, &lanes.bulk))
     }

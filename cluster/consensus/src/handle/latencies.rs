@@ -1,5 +1,4 @@
-//! What this master knows of the latencies between masters, and of the timing that each of them
-//! runs with.
+//! Accessors for the measured latencies between masters and for this master's Raft timing.
 
 use super::Consensus;
 use crate::mesh::latency::Latencies;
@@ -7,12 +6,12 @@ use parking_lot::MutexGuard;
 use saltern_wire::profile::{Profile, Timing};
 
 impl Consensus {
-    /// The latencies between masters, as far as they are measured.
+    /// Locks and returns the latencies measured between masters.
     pub fn latencies(&self) -> MutexGuard<'_, Latencies> {
         self.0.latencies.lock()
     }
 
-    /// Raft's timing on this master.
+    /// Returns this master's Raft heartbeat interval and election timeouts.
     pub fn timing(&self) -> Timing {
         let config = self.group().config();
         Timing {
@@ -22,8 +21,8 @@ impl Consensus {
         }
     }
 
-    /// The profile that this master runs with; `None` if its configuration gives it a timing of its
-    /// own.
+    /// Returns the predefined timing profile that this master runs with, or `None` if its
+    /// configuration sets a custom Raft timing.
     pub fn profile(&self) -> Option<Profile> {
         Profile::of(self.timing())
     }

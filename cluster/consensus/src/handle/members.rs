@@ -1,4 +1,4 @@
-//! What this master knows of its own membership, and whether it was removed.
+//! This master's view of cluster membership, including whether it has been removed or is draining.
 
 use super::Consensus;
 use crate::pki::Credentials;
@@ -10,31 +10,34 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-/// A master list that does not name this master: it was removed.
+/// The master list that showed that this master was removed from the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Expelled {
-    /// The master list's generation.
+    /// The generation of that master list.
     pub generation: u64,
-    /// Its version.
+    /// The version of that master list.
     pub version: u64,
 }
 
-/// What is noted of the members besides what Raft and probes say.
+/// The state of this master's own membership, beyond what Raft and the probes provide.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
     expelled: OnceLock<Expelled>,
+    /// The number of proposals that callers on this master are waiting for.
     under_way: AtomicUsize,
-    /// What the newest master list says of this master; asked too often to open the master list
-    /// each time.
+    /// Whether the newest master list marks this master as draining. Cached because it is read too
+    /// often to decode the list each time.
     draining: AtomicBool,
-    /// The number of the state secret in force that this master holds, plus one; 0 for none.
+    /// The epoch of the current state secret plus one, or 0 if this master does not hold that
+    /// secret.
     secret: AtomicU64,
 }
 
-/// A proposal that this master has promised an answer for. Ends when dropped.
+/// A guard that counts one proposal as pending until it is dropped.
 pub(super) struct UnderWay<'a>(&'a AtomicUsize);
 
 impl Membership {
+    /// Counts a proposal as pending until the returned guard is dropped.
     pub(super) fn begin(&self) -> UnderWay<'_> {
         self.under_way.fetch_add(1, Ordering::Relaxed);
         UnderWay(&self.under_way)
@@ -48,41 +51,47 @@ impl Drop for UnderWay<'_> {
 }
 
 impl Consensus {
-    /// Proposals of this master that a caller still waits for.
+    /// Returns the number of proposals that callers on this master are still waiting for.
     pub fn under_way(&self) -> usize {
         self.0.membership.under_way.load(Ordering::Relaxed)
     }
 
-    /// The master list that took this master out, once it has heard of it.
+    /// Returns the generation and version of the master list that removed this master, or `None` if
+    /// this master has not learned of a removal.
     pub fn expelled(&self) -> Option<Expelled> {
         self.0.membership.expelled.get().copied()
     }
 
-    /// Takes a master list in that `ca` signed and another master showed instead of an answer: that
-    /// one no longer takes this master for a member. If the master list is at least as new as the
-    /// one applied here and does not name this master, it was removed.
+    /// Handles the master list that a peer sent instead of a response, because the peer no longer
+    /// regards this master as a member.
     ///
-    /// What is applied here does not say so by itself: until the group has let this master go, its
-    /// vote may be what the change needs.
+    /// Marks this master as removed if the list is signed by the CA, omits this master, and is at
+    /// least as new as the lists that this master has.
+    ///
+    /// Applying such a list locally is not enough to mark the removal. Until the Raft group has
+    /// dropped this master, the membership change may still need its vote.
     pub fn handle_shown(&self, signed: &Signed<MasterList>, credentials: &Credentials) {
-        let (Ok(shown), Ok(given)) =
+        let (Ok(received), Ok(in_credentials)) =
             (signed.verify(&credentials.ca), credentials.master_list.verify(&credentials.ca))
         else {
-            return tracing::warn!("a master list was shown that the cluster's CA did not sign");
+            tracing::warn!("a master list was shown that the cluster's CA did not sign");
+            return;
         };
 
-        let held = self.tables().master_list().and_then(|held| held.peek().ok());
+        let applied = self.tables().master_list().and_then(|applied| applied.peek().ok());
 
-        // A follower that has not caught up shows one from before this master joined.
-        let is_new = !given.replaces(&shown) && held.is_none_or(|held| !held.replaces(&shown));
-        if is_new && shown.master(self.id()).is_none() {
-            let expelled = Expelled { generation: shown.generation, version: shown.version };
-            // The first one that says so is enough.
+        // Ignore an outdated list. A peer that lags may send one from before this master joined.
+        let is_new = !in_credentials.replaces(&received)
+            && applied.is_none_or(|applied| !applied.replaces(&received));
+        if is_new && received.master(self.id()).is_none() {
+            let expelled = Expelled { generation: received.generation, version: received.version };
+            // Only the first such list is recorded.
             let _ = self.0.membership.expelled.set(expelled);
         }
     }
 
-    /// The newest entry that any master is known to have applied.
+    /// Returns the highest log index that any other member is known to have, or `None` if none is
+    /// known.
     pub fn newest_probed(&self) -> Option<u64> {
         self.status()
             .members
@@ -92,50 +101,55 @@ impl Consensus {
             .max()
     }
 
-    /// Takes the newest master list in.
+    /// Updates this master's cached draining flag from the newest master list.
     pub fn handle_master_list(&self, newest: &MasterList) {
         let draining =
             newest.master(self.id()).is_some_and(|own| own.state == MasterState::Draining);
         self.0.membership.draining.store(draining, Ordering::Relaxed);
     }
 
-    /// Takes in which state secret this master holds, if it is the one in force.
+    /// Records the epoch of the current state secret if this master holds that secret, or `None` if
+    /// it does not.
     pub fn handle_secret(&self, held: Option<u64>) {
         self.0.membership.secret.store(held.map_or(0, |epoch| epoch + 1), Ordering::Relaxed);
     }
 
-    /// The number of the state secret in force, if this master holds it.
+    /// Returns the epoch of the current state secret, or `None` if this master does not hold that
+    /// secret.
     pub fn own_secret(&self) -> Option<u64> {
         self.0.membership.secret.load(Ordering::Relaxed).checked_sub(1)
     }
 
-    /// Which part of the group this master is to take.
+    /// Returns the Raft role that the master list assigns to this master, or `None` if there is no
+    /// list or it omits this master.
     pub fn wanted_role(&self) -> Option<Role> {
         Some(self.tables().master_list()?.peek().ok()?.master(self.id())?.role)
     }
 
-    /// Whether this master gives its minions away.
+    /// Returns whether this master is draining, which means handing its minions over to other
+    /// masters.
     pub fn is_draining(&self) -> bool {
         self.0.membership.draining.load(Ordering::Relaxed)
     }
 
-    /// The number of the state secret that a master held at its last probe.
+    /// Returns the epoch of the state secret that `master` reported in its latest probe response,
+    /// if any.
     pub fn secret_of(&self, master: MasterId) -> Option<u64> {
         self.0.probes.lock().get(&master)?.secret
     }
 
-    /// Other masters that answered their last probe.
+    /// Returns the other masters that responded to their latest probe.
     pub fn answering(&self) -> BTreeSet<MasterId> {
         let probes = self.0.probes.lock();
         probes.iter().filter(|(_, probed)| probed.reachable).map(|(id, _)| *id).collect()
     }
 
-    /// This master's part in signatures with the CA's key.
+    /// Returns this master's state for signing with its share of the CA's key.
     pub fn signer(&self) -> &Signer {
         &self.0.signer
     }
 
-    /// Members of the group that answered their last probe, and this one.
+    /// Returns this master and the members of the Raft group that responded to their latest probe.
     pub fn reachable(&self) -> BTreeSet<MasterId> {
         let members = self.status().members.into_iter().filter(|member| member.reachable);
         members.map(|member| member.id).chain([self.id()]).collect()

@@ -1,21 +1,24 @@
-//! The handle to the replicated truth: propose, read, follow. Every part of a master that is not
-//! Raft holds one of these.
+//! [`Consensus`], the handle through which the rest of a master proposes commands, reads the
+//! replicated tables, and subscribes to applied entries.
 //!
 //! ```text
 //!   propose ─▶ leader here? ─ yes ─▶ Group::write ─▶ committed and applied
 //!                  │ no
-//!                  └─▶ Mesh::ask(leader, Propose) ─▶ wait until applied here as well ─▶ Committed
+//!                  └─▶ forward to the leader ─▶ wait until applied here too ─▶ Committed
 //! ```
 //!
-//! **Invariants.** A proposal is retried under one request id until its deadline, so repeating it
-//! is harmless. `NoQuorum` is answered only when nothing was handed to any log; otherwise the
-//! outcome is `Unknown`. A committed proposal has been applied on this master before the caller
-//! hears of it, so that the caller reads its own writes here. This master is fresh only while it
-//! hears a majority within its lease, has applied what that majority had committed then, *and* a
-//! ReadIndex asked since the last gap has been applied ([`contact`]).
+//! A proposal is retried until its deadline, and its request id keeps it from being applied
+//! twice. It fails with `NoQuorum` only if it was not appended to any log, and otherwise with
+//! `Unknown`. A committed proposal is applied on this master before the caller gets the result, so
+//! callers read their own writes.
 //!
-//! Control and bulk have lanes of their own at the leader, and bulk few places on the way there: a
-//! flood of returns does not stand before the revocation of a key.
+//! This master's reads count as *fresh* only if three conditions hold ([`freshness`]). It has had
+//! contact with a majority within its lease. It has applied everything that this majority had
+//! committed by then. And it has completed a ReadIndex since the last gap in contact.
+//!
+//! The leader queues control commands and bulk data in separate *lanes*, and a follower forwards
+//! only a few bulk proposals at a time. A flood of job returns therefore cannot delay the
+//! revocation of a key.
 
 mod attempts;
 mod confirm;
@@ -62,40 +65,41 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::sync::{Notify, broadcast, watch};
 
-/// How long a proposal may take, retries included, before its outcome is called unknown.
+/// The maximum time for a proposal, including retries. After that, its outcome is reported as
+/// unknown.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Looks at the masters' clocks that a fresh leader takes before its first stamp: two seconds in
-/// all.
+/// The maximum number of times that a new leader polls for the other masters' clocks before it
+/// timestamps its first entry. This adds up to two seconds.
 const CLOCK_SETTLE_POLLS: usize = 100;
 
-/// Pause between two looks for a leader.
+/// The polling interval while waiting for a leader, or for the other masters' clocks.
 const LEADER_POLL: Duration = Duration::from_millis(20);
 
 /// A proposal that is committed and applied on this master.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Committed {
-    /// The entry's index.
+    /// The log index of the proposal's entry.
     pub revision: LogIndex,
-    /// The truth's time at the entry.
+    /// The logical (cluster-wide) time of the entry.
     pub time: LogicalTime,
-    /// What apply answered.
+    /// The state machine's result for the command, which may be a rejection.
     pub applied: Applied,
 }
 
-/// Why a proposal is not (known to be) committed.
+/// The reason why a proposal was not committed, or is not known to be committed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// No majority can be reached. Nothing was written.
     #[error("no quorum")]
     NoQuorum,
-    /// It may or may not be committed. Asking again under the same request id is harmless.
+    /// The proposal may or may not be committed. It is safe to retry with the same request id.
     #[error("the outcome is unknown")]
     Unknown,
-    /// Too much waits already. Nothing was written.
+    /// Too many proposals are already waiting. Nothing was written.
     #[error("busy")]
     Busy,
-    /// A disk runs out of room. Nothing was written.
+    /// A master's disk is too full for this command. Nothing was written.
     #[error("{0}")]
     NoRoom(Box<DiskSpace>),
     /// This master is stopping.
@@ -103,16 +107,20 @@ pub enum ProposeError {
     Stopped,
 }
 
+/// The state shared by all clones of a [`Consensus`] handle.
 struct Inner {
     id: MasterId,
+    /// The highest feature level that this build supports.
     level: u32,
     group: Group,
     mesh: Arc<Mesh>,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
+    /// The monotonic time at which this handle was created.
     started: Duration,
     contact: Mutex<Contact>,
     stamper: Mutex<Stamper>,
+    /// The result of the latest probe of each peer.
     probes: Mutex<BTreeMap<MasterId, Probed>>,
     missed_probe: Notify,
     latencies: Mutex<Latencies>,
@@ -122,21 +130,25 @@ struct Inner {
     confirmations: Confirmations,
     membership: Membership,
     rejections: Arc<RejectionLog>,
-    /// This master's part in signatures with the CA's key.
+    /// This master's state for signing with its share of the CA's key.
     signer: Signer,
-    /// How many refusals are noted.
+    /// The rate limits for writing denied requests to the audit log.
     denials: Mutex<Denials>,
-    /// The newest entry at which masters differ and no majority tells who is right; 0 for none.
+    /// The index of the newest log entry at which the masters' state hashes differ without a
+    /// majority for either side, or 0 if there is none.
     split: AtomicU64,
 }
 
-/// The handle. Cloning is cheap.
+/// A master's handle to the replicated state, used to propose commands, read the tables and check
+/// the quorum. Cloning is cheap.
 #[derive(Clone)]
 pub struct Consensus(Arc<Inner>);
 
 impl Consensus {
-    /// Over a running member of the group, which knows feature levels up to `level` and holds these
-    /// shares of the CA's key.
+    /// Creates the handle for master `id` on top of its running Raft node `group`.
+    ///
+    /// `shares` holds this master's shares of the CA's key. `level` is the highest feature level
+    /// that this build supports.
     pub fn new(
         id: MasterId,
         shares: Arc<Keyring>,
@@ -174,48 +186,50 @@ impl Consensus {
         }))
     }
 
-    /// This master.
+    /// Returns the id of this master.
     pub fn id(&self) -> MasterId {
         self.0.id
     }
 
-    /// The newest feature level that this master knows.
+    /// Returns the highest feature level that this master's build supports.
     pub fn level(&self) -> u32 {
         self.0.level
     }
 
-    /// The tables, as far as they are applied here.
+    /// Returns this master's copy of the replicated tables, which may lag behind the leader's.
     pub fn tables(&self) -> &Arc<Tables> {
         self.0.group.machine().tables()
     }
 
-    /// The group member below.
+    /// Returns the underlying Raft node.
     pub fn group(&self) -> &Group {
         &self.0.group
     }
 
-    /// Counts what is refused, and tells who asked for it.
+    /// Returns the log that counts rejected requests and reports the offenders.
     pub fn rejections(&self) -> &Arc<RejectionLog> {
         &self.0.rejections
     }
 
-    /// The other masters.
+    /// Returns the mesh, the network of connections to the other masters.
     pub fn mesh(&self) -> &Arc<Mesh> {
         &self.0.mesh
     }
 
-    /// The room on this master's disk.
+    /// Returns the monitor of this master's free disk space.
     pub fn space(&self) -> &Space {
         self.0.group.machine().space()
     }
 
-    /// The room on the disk of another master, if it answered the last probe.
+    /// Returns the free disk space of the peer `master`, or `None` if it did not report any in
+    /// response to the latest probe.
     pub fn room_of(&self, master: MasterId) -> Option<DiskSpace> {
         let probes = self.0.probes.lock();
         probes.get(&master).filter(|probed| probed.reachable)?.room.clone()
     }
 
-    /// Masters that said that their data cannot be trusted.
+    /// Returns the notices from peers that have quarantined themselves because their data is
+    /// corrupt.
     pub fn quarantines(&self) -> &Quarantines {
         &self.0.quarantines
     }
@@ -232,6 +246,7 @@ impl Consensus {
     pub async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError> {
         let ProposeRequest { command, lane, id, actor, timeout } = request;
 
+        // Reject a command that the actor may not issue, and record the denial in the audit log.
         if let Some(actor) = &actor
             && let Err(refused) = self.permit(actor, &command)
         {
@@ -244,22 +259,25 @@ impl Consensus {
             });
         }
 
-        let _under_way = self.0.membership.begin();
+        // Count the proposal as in progress, and give a control command a request id so that
+        // retries are applied only once.
+        let _in_progress = self.0.membership.begin();
         let request = match (lane, id) {
             (_, Some(id)) => Some(id),
             (Lane::Control, None) => Some(RequestId::time_ordered(
                 self.0.clock.wall_unix_micros(),
                 draw(&*self.0.entropy),
             )),
-            // Returns, acceptance, facts and mine reports are harmless to repeat by their own
-            // nature.
+            // Bulk commands (returns, acceptances, facts and mine reports) are idempotent, so they
+            // need no request id.
             (Lane::Bulk, None) => None,
         };
 
         let proposal =
             Proposal { request, by: self.0.id, stamp: LogicalTime::ZERO, command, actor };
 
-        // A master that takes no more entries would never apply this one: another one may.
+        // With an exhausted disk, this master accepts no log entries and would never apply this
+        // one. The caller may succeed on another master.
         if self.space().level() == Level::Exhausted {
             self.space().count_refusal();
             return Err(ProposeError::NoRoom(Box::new(self.space().room())));
@@ -268,8 +286,10 @@ impl Consensus {
         let timeout = timeout.unwrap_or(PROPOSE_TIMEOUT).min(PROPOSE_TIMEOUT);
         let deadline = self.0.clock.monotonic() + timeout;
         let proposed = Attempts { consensus: self, lane, deadline }.run(proposal).await?;
-        let left = deadline.saturating_sub(self.0.clock.monotonic());
-        self.reach(proposed.revision, left).await.map_err(|_| ProposeError::Unknown)?;
+
+        // Wait until the entry is applied here too, so that the caller can read its own write.
+        let remaining = deadline.saturating_sub(self.0.clock.monotonic());
+        self.reach(proposed.revision, remaining).await.map_err(|_| ProposeError::Unknown)?;
         Ok(Committed {
             revision: proposed.revision,
             time: proposed.time,
@@ -277,21 +297,26 @@ impl Consensus {
         })
     }
 
-    /// Carries a proposal into the log if this master leads; nothing is written once `within` is
-    /// over. Serves [`crate::mesh::message::Request::Propose`].
+    /// Writes `proposal` to the log if this master is the leader, and waits until it is applied.
+    /// Serves [`crate::mesh::message::Request::Propose`]. No write begins after `timeout` has
+    /// passed. A command that the actor may not issue returns `Ok` with the rejection inside.
+    ///
+    /// Fails without writing if this master is not the leader, has no quorum, lacks disk space, or
+    /// is too busy. Fails with `Unknown` if the write began but its outcome is not known in time.
     pub async fn propose_here(
         &self,
         mut proposal: Proposal,
         lane: Lane,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Proposed, ProposeRefusal> {
         let leading = self.0.group.leading();
         if !leading.is_self {
             return Err(ProposeRefusal::NotLeader(leading.leader));
         }
 
-        if let Some(Err(refused)) =
-            proposal.actor.as_ref().map(|actor| self.permit(actor, &proposal.command))
+        // Check the permissions again, since the proposing master's tables may be stale.
+        if let Some(actor) = &proposal.actor
+            && let Err(refused) = self.permit(actor, &proposal.command)
         {
             return Ok(Proposed {
                 revision: self.revision(),
@@ -300,22 +325,26 @@ impl Consensus {
             });
         }
 
+        // Wait for a slot in the proposal's lane. The quorum may be lost during that wait.
         self.require_room(&proposal.command)?;
-        let deadline = self.0.clock.monotonic() + within.min(PROPOSE_TIMEOUT);
-        let _permit = self.turn(lane, within).await?;
+        let deadline = self.0.clock.monotonic() + timeout.min(PROPOSE_TIMEOUT);
+        let _permit = self.turn(lane, timeout).await?;
         if !self.leads_with_quorum(self.0.group.leading()) {
             return Err(ProposeRefusal::NoQuorum);
         }
 
+        // The entry needs a reliable timestamp. Give up if the waiting has used up the timeout.
         self.settle_clock().await;
-        let left = deadline.saturating_sub(self.0.clock.monotonic());
-        if left.is_zero() {
+        let remaining = deadline.saturating_sub(self.0.clock.monotonic());
+        if remaining.is_zero() {
             self.0.rejections.expire(crate::admission::rejections::Queue::Lane);
             return Err(ProposeRefusal::Busy);
         }
 
         proposal.stamp = self.now();
-        match tokio::time::timeout(left, self.0.group.write(proposal, lane == Lane::Bulk)).await {
+        match tokio::time::timeout(remaining, self.0.group.write(proposal, lane == Lane::Bulk))
+            .await
+        {
             Ok(Ok(written)) => match written.applied {
                 Some(applied) => {
                     Ok(Proposed { revision: written.revision, time: written.time, applied })
@@ -331,48 +360,54 @@ impl Consensus {
         }
     }
 
+    /// Returns whether this master is the leader and a majority has acknowledged it within the
+    /// lease.
     fn leads_with_quorum(&self, leading: Leading) -> bool {
         leading.is_self && leading.quorum_age.is_some_and(|age| age < self.lease())
     }
 
-    /// How long a contact to a majority counts: two elections.
+    /// Returns the lease, the time for which a contact with a majority stays valid. It spans two
+    /// election timeouts.
     fn lease(&self) -> Duration {
         self.0.group.config().lease()
     }
 
-    /// How long there may be no quorum before new proposals are refused at once: long enough for an
-    /// ordinary election.
+    /// Returns how long the quorum may be missing before new proposals are refused immediately.
+    /// This is long enough for an ordinary election.
     fn patience(&self) -> Duration {
         Duration::from_millis(self.0.group.config().election_ms_max * 6)
             .max(Duration::from_millis(1500))
     }
 
-    /// Hears of every entry that is applied from now on. A listener that lags is told so and reads
-    /// the tables instead.
+    /// Subscribes to every log entry that is applied from now on. A subscriber that falls behind
+    /// gets a lag error and should read the tables instead.
     pub fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>> {
         self.0.group.machine().effects()
     }
 
-    /// Follows the index of the newest applied entry.
+    /// Returns a watch channel with the index of the newest applied log entry.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.0.group.machine().applied()
     }
 
-    /// The newest entry applied here.
+    /// Returns the index of the newest log entry that this master has applied.
     pub fn revision(&self) -> LogIndex {
         LogIndex(self.tables().applied_index())
     }
 
-    /// Waits until `revision` is applied here. `Unknown` if that does not happen within `within`.
-    pub async fn reach(&self, revision: LogIndex, within: Duration) -> Result<(), ProposeError> {
-        // A leader has applied what it answers.
+    /// Waits until this master has applied the log entry at index `revision`.
+    ///
+    /// Fails with `Unknown` if `timeout` passes first, and with `Stopped` if the master is
+    /// stopping.
+    pub async fn reach(&self, revision: LogIndex, timeout: Duration) -> Result<(), ProposeError> {
+        // This is the usual case on the leader, which applies an entry before it responds.
         if self.revision() >= revision {
             return Ok(());
         }
 
         let mut applied = self.applied();
         let reached =
-            tokio::time::timeout(within, applied.wait_for(|index| *index >= revision.0)).await;
+            tokio::time::timeout(timeout, applied.wait_for(|index| *index >= revision.0)).await;
         match reached {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ProposeError::Stopped),
@@ -380,28 +415,31 @@ impl Consensus {
         }
     }
 
-    /// Contact to a majority.
+    /// Returns this master's view of the quorum: the leader and term, whether it is in contact with
+    /// a majority, and whether its tables are fresh.
     pub fn quorum(&self) -> Quorum {
         let leading = self.0.group.leading();
 
-        // In this order: what is current now may be so only since a gap that the beginning tells
-        // of.
+        // Read the time at which this master was last caught up before reading when the current
+        // period of contact began. In the other order, a gap in contact between the two reads
+        // would go unnoticed.
         let current = self.0.group.current();
         let heard = self.0.group.heard();
         let now = self.0.clock.monotonic();
-        let heard_ago = self.quorum_age(leading);
-        let contact = heard_ago < self.lease();
+        let since_contact = self.quorum_age(leading);
+        let contact = since_contact < self.lease();
 
-        let heard = if leading.is_self {
+        // Contact alone does not make the tables fresh. They must also have caught up.
+        let evidence = if leading.is_self {
             Sound::Leads {
                 settled: leading.is_settled,
-                acknowledged: now.saturating_sub(heard_ago),
+                acknowledged: now.saturating_sub(since_contact),
             }
         } else {
             Sound::Follows { since: heard.since, current }
         };
 
-        let age = self.contact().age(now, heard, self.lease());
+        let age = self.contact().age(now, evidence, self.lease());
         let fresh = age < self.lease();
         let stale_ms = (!fresh).then(|| cast::millis(age));
         Quorum {
@@ -413,7 +451,9 @@ impl Consensus {
         }
     }
 
-    /// How long ago a majority was heard; since the start, if it never was.
+    /// Returns the time since this master's last contact with a majority, or since its start if
+    /// there was none. A follower that has never received a message from a leader reports at least
+    /// the lease, so it does not count as in contact.
     fn quorum_age(&self, leading: Leading) -> Duration {
         let now = self.0.clock.monotonic();
         let since_start = now.saturating_sub(self.0.started);
@@ -421,27 +461,30 @@ impl Consensus {
             return leading.quorum_age.unwrap_or(since_start);
         }
 
-        let heard = self.0.group.heard().at;
-        let age = now.saturating_sub(heard.max(self.0.started));
-        age.max(if heard.is_zero() { self.lease() } else { Duration::ZERO })
+        let last_leader_contact = self.0.group.heard().at;
+        let age = now.saturating_sub(last_leader_contact.max(self.0.started));
+        age.max(if last_leader_contact.is_zero() { self.lease() } else { Duration::ZERO })
     }
 
-    /// Whether there has been no contact to a majority for so long that waiting for an election
-    /// would be in vain.
+    /// Returns whether this master has been without a quorum for longer than an ordinary election
+    /// takes, so that waiting is pointless.
     fn is_lost(&self) -> bool {
         self.quorum_age(self.0.group.leading()) > self.patience()
     }
 
-    /// The group, with what probes brought.
+    /// Returns the status of the Raft group and its members, combining Raft's own state with the
+    /// latest probe of each peer.
     pub fn status(&self) -> RaftStatus {
-        let state = self.0.group.leader_state();
+        let raft = self.0.group.leader_state();
         let probes = self.0.probes.lock().clone();
-        let member = |id: &MasterId, voter: bool| {
+
+        // This master describes itself. A peer is described from its latest probe.
+        let describe_member = |id: &MasterId, voter: bool| {
             if *id == self.0.id {
                 return RaftMember {
                     id: *id,
                     voter,
-                    last_log: Some(state.last_log),
+                    last_log: Some(raft.last_log),
                     reachable: true,
                     round_trip_us: None,
                     sessions: None,
@@ -451,7 +494,7 @@ impl Consensus {
             }
 
             let probed = probes.get(id).cloned().unwrap_or_default();
-            let matched = state.matched.get(id).copied().flatten();
+            let matched = raft.matched.get(id).copied().flatten();
             RaftMember {
                 id: *id,
                 voter,
@@ -464,17 +507,19 @@ impl Consensus {
             }
         };
 
-        let voters = state.voters.iter().map(|id| member(id, true));
-        let members = voters.chain(state.learners.iter().map(|id| member(id, false))).collect();
+        let voters = raft.voters.iter().map(|id| describe_member(id, true));
+        let members =
+            voters.chain(raft.learners.iter().map(|id| describe_member(id, false))).collect();
         RaftStatus {
             quorum: self.quorum(),
             members,
-            last_log: state.last_log,
-            applied: state.applied,
+            last_log: raft.last_log,
+            applied: raft.applied,
         }
     }
 
-    /// The truth's time: the newest applied entry's, carried on by this machine's monotonic clock.
+    /// Returns the current logical (cluster-wide) time. This is the time of the newest applied
+    /// entry, advanced by this machine's monotonic clock.
     pub fn now(&self) -> LogicalTime {
         let now = self.0.clock.monotonic();
         let mut stamper = self.0.stamper.lock();
@@ -482,8 +527,11 @@ impl Consensus {
         stamper.estimate(now)
     }
 
-    /// Before its first stamp a leader whose time has not been set hears a majority's clocks;
-    /// bounded, so that a master whose peers cannot be probed goes on from what its disk says.
+    /// Initializes logical time before a leader timestamps its first entry, unless the time is
+    /// already synchronized.
+    ///
+    /// Waits for the wall clocks of a majority, for at most two seconds. If the peers cannot be
+    /// probed, logical time continues from the timestamp on disk.
     async fn settle_clock(&self) {
         for _ in 0..CLOCK_SETTLE_POLLS {
             if self.0.stamper.lock().is_told() {
@@ -499,8 +547,9 @@ impl Consensus {
         self.0.stamper.lock().settle();
     }
 
-    /// Whether the clocks of a majority, this master's included, are known. A master that knows no
-    /// voters yet waits for their leader's time.
+    /// Returns whether this master and the peers that responded to their latest probe form a
+    /// majority. Returns `false` while no voters are known, so that a joining master waits for the
+    /// leader's time.
     fn hears_majority(&self) -> bool {
         let voters = self.0.group.leader_state().voters.len();
         let probes = self.0.probes.lock();
@@ -508,54 +557,60 @@ impl Consensus {
         voters > 0 && 1 + reachable > voters / 2
     }
 
-    /// Takes what a probe brought. Called by the probing duty.
-    pub fn handle_probe(&self, of: MasterId, probed: Probed) {
+    /// Records the result of probing `peer`, and updates logical time, quarantine notices and
+    /// latencies from it. The background task that probes the peers calls this.
+    pub fn handle_probe(&self, peer: MasterId, probed: Probed) {
         if let Some(time) = probed.time {
             self.0.stamper.lock().handle_leader(time, self.0.clock.monotonic());
         }
         if probed.reachable {
-            self.0.quarantines.handle_heard(of, self.0.clock.monotonic());
+            self.0.quarantines.handle_heard(peer, self.0.clock.monotonic());
         }
 
-        self.latencies().handle_round_trip(of, probed.round_trip_us.filter(|_| probed.reachable));
+        self.latencies().handle_round_trip(peer, probed.round_trip_us.filter(|_| probed.reachable));
         if probed.reachable {
-            self.latencies().handle_report(of, probed.latencies.clone(), probed.runs);
+            self.latencies().handle_report(peer, probed.latencies.clone(), probed.runs);
         }
 
         let is_missed = !probed.reachable;
-        self.0.probes.lock().insert(of, probed);
+        self.0.probes.lock().insert(peer, probed);
         if is_missed {
             self.0.missed_probe.notify_waiters();
         }
     }
 
-    /// Ends when another master has missed a probe since the call.
+    /// Returns a future that completes when any peer fails to respond to a probe after this call.
     pub fn missed_probe(&self) -> impl Future<Output = ()> + '_ {
         self.0.missed_probe.notified()
     }
 
-    /// Forgets what was probed of masters that are gone: their clocks count no more.
+    /// Discards the probe results and latencies of all peers not in `masters`, so that the clocks
+    /// of removed masters no longer affect logical time.
     pub fn retain_probes(&self, masters: &BTreeSet<MasterId>) {
         self.latencies().retain(masters);
         self.0.probes.lock().retain(|id, _| masters.contains(id));
     }
 
-    /// Moves logical time toward the median of the clocks that were probed; not before a majority
-    /// was heard, because alone a wrong clock would be the median. Called by the probing duty.
+    /// Moves logical time toward the median of the masters' wall clocks. The background task that
+    /// probes the peers calls this.
+    ///
+    /// Does nothing until a majority has responded, because a single wrong clock could otherwise be
+    /// the median.
     pub fn handle_clocks(&self) {
         if !self.hears_majority() {
             return;
         }
 
+        // Estimate each peer's wall clock now, from its offset to this master's monotonic clock.
         let now = self.0.clock.monotonic();
         let now_micros = cast::saturating::<i128>(now.as_micros());
         let probes = self.0.probes.lock();
-        let others = probes
+        let offsets = probes
             .values()
             .filter(|probed| probed.reachable)
             .filter_map(|probed| probed.wall_less_monotonic);
         let mut clocks: Vec<u64> =
-            others.filter_map(|offset| u64::try_from(offset + now_micros).ok()).collect();
+            offsets.filter_map(|offset| u64::try_from(offset + now_micros).ok()).collect();
         drop(probes);
         clocks.push(self.0.clock.wall_unix_micros());
         if let Some(median) = median(clocks) {
@@ -563,18 +618,18 @@ impl Consensus {
         }
     }
 
-    /// This master's clock.
+    /// Returns this master's clock.
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.0.clock
     }
 
-    /// Sleeps until this master's clock shows the next multiple of `period`: at most that long.
-    /// Periodic duties wait like this, so that one wake-up serves all that are due.
+    /// Sleeps until this master's monotonic clock reaches the next multiple of `period`. Periodic
+    /// background tasks wait this way, so that one wake-up serves all tasks that are due.
     pub async fn next_period(&self, period: Duration) {
         crate::period::next(&*self.0.clock, period).await;
     }
 
-    /// This master's random source.
+    /// Returns this master's source of randomness.
     pub fn entropy(&self) -> &Arc<dyn Entropy> {
         &self.0.entropy
     }

@@ -1,4 +1,4 @@
-//! The argument of [`Consensus::propose`](super::Truth::propose).
+//! The argument of [`Consensus::propose`](super::Consensus::propose).
 
 use saltern_store::command::Command;
 use saltern_wire::RequestId;
@@ -8,9 +8,9 @@ use std::time::Duration;
 /// The queue in which a proposal waits at the leader. Bulk writes never hold up control writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Lane {
-    /// Keys, jobs, membership.
+    /// The lane for small, urgent commands, such as changes to keys, jobs and membership.
     Control,
-    /// Returns, mine, facts.
+    /// The lane for high-volume data from minions, such as returns, mine values and facts.
     Bulk,
 }
 
@@ -19,7 +19,7 @@ pub enum Lane {
 /// Start with [`control`](Self::control) or [`bulk`](Self::bulk), and add the options that apply:
 ///
 /// ```text
-/// truth.propose(ProposeRequest::control(command).with_id(id).on_behalf_of(actor)).await
+/// consensus.propose(ProposeRequest::control(command).with_id(id).on_behalf_of(actor)).await
 /// ```
 #[derive(Debug)]
 #[must_use = "nothing is written until the request is proposed"]
@@ -28,11 +28,11 @@ pub struct ProposeRequest {
     pub command: Command,
     /// The queue in which the command waits at the leader.
     pub lane: Lane,
-    /// See [`with_id`](Self::with_id).
+    /// The request id that makes retries safe. See [`with_id`](Self::with_id).
     pub id: Option<RequestId>,
-    /// See [`on_behalf_of`](Self::on_behalf_of).
+    /// The operator whose permissions limit the command. See [`on_behalf_of`](Self::on_behalf_of).
     pub actor: Option<Actor>,
-    /// See [`within`](Self::within).
+    /// The time after which to give up. See [`within`](Self::within).
     pub timeout: Option<Duration>,
 }
 

@@ -1,5 +1,5 @@
-//! The disk space that decides which proposals a leader accepts: cached, not computed for every
-//! proposal.
+//! The leader's check that the masters have enough disk space for a proposal. The result is cached
+//! instead of being computed for every proposal.
 
 use super::Consensus;
 use crate::mesh::message::ProposeRefusal;
@@ -7,52 +7,61 @@ use crate::space::{DiskSpace, Level, bears, deciding};
 use saltern_store::command::Command;
 use std::time::Duration;
 
-/// How long a level counts: disks are looked at once a second, other masters' a little less often.
+/// The time for which the cluster's disk space level is cached. This loses little, since each disk
+/// is measured only once a second, and peers' results arrive slightly less often.
 const LEVEL_COUNTS: Duration = Duration::from_millis(100);
 
-/// The level that decides, and when it was found.
+/// The cached space level of the disk that limits proposals, with the monotonic time at which it
+/// was computed.
 #[derive(Debug, Default)]
 pub(super) struct DecidingLevel(Option<(Level, Duration)>);
 
 impl Consensus {
-    /// Refuses a command that the room on the disks does not bear.
+    /// Checks that the leader and a majority of the voters have enough disk space for `command`.
+    ///
+    /// Fails with the measurement of the disk that is too full.
     pub(super) fn require_room(&self, command: &Command) -> Result<(), ProposeRefusal> {
-        let bears = bears(command);
-        if self.deciding_level() <= bears {
+        let worst_accepted = bears(command);
+        if self.deciding_level() <= worst_accepted {
             return Ok(());
         }
 
-        // Seldom: what is refused is looked at once more, and described.
-        let room = self.deciding_room();
-        if room.level() <= bears {
+        // Refusals are rare, so check again without the cache. This also yields the details for
+        // the error.
+        let disk = self.deciding_room();
+        if disk.level() <= worst_accepted {
             return Ok(());
         }
 
         self.space().count_refusal();
-        Err(ProposeRefusal::NoRoom(Box::new(room)))
+        Err(ProposeRefusal::NoRoom(Box::new(disk)))
     }
 
+    /// Returns the space level of the disk that limits proposals, from the cache if that is recent.
     fn deciding_level(&self) -> Level {
         let now = self.0.clock.monotonic();
-        let mut known = self.0.room.lock();
+        let mut cached = self.0.room.lock();
 
-        // This master's own is at hand; it is the others' that take time.
-        match known.0 {
-            Some((level, at)) if now.saturating_sub(at) < LEVEL_COUNTS => {
+        // This master's own level is cheap to read, so it is always taken into account. Only the
+        // peers' levels need the cache.
+        match cached.0 {
+            Some((level, computed_at)) if now.saturating_sub(computed_at) < LEVEL_COUNTS => {
                 level.max(self.space().level())
             }
             _ => {
                 let level = self.deciding_room().level();
-                known.0 = Some((level, now));
+                cached.0 = Some((level, now));
                 level
             }
         }
     }
 
+    /// Returns the measurement of the disk that limits proposals. This is the leader's disk or the
+    /// fullest disk in the best majority of the voters, whichever is worse.
     fn deciding_room(&self) -> DiskSpace {
         let leader = self.0.group.leader_state();
         let own = self.space().room();
-        let room = |id: &_| if *id == self.0.id { Some(own.clone()) } else { self.room_of(*id) };
-        deciding(own.clone(), leader.voters.iter().map(room).collect())
+        let disk_of = |id: &_| if *id == self.0.id { Some(own.clone()) } else { self.room_of(*id) };
+        deciding(own.clone(), leader.voters.iter().map(disk_of).collect())
     }
 }

@@ -1,5 +1,5 @@
-//! What this master knows of whether the masters' states are the same: its own hashes, and those
-//! that the others told.
+//! Accessors for the state hashes of this master and its peers, which are compared to detect
+//! diverged replicas.
 
 use super::Consensus;
 use saltern_store::Check;
@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 impl Consensus {
-    /// The hash of this master's state at some of its newest entries, as a probe is answered with:
-    /// at once, and without any while entries are being applied.
+    /// Returns `(log index, hash of the tables)` pairs for some of this master's newest entries,
+    /// for use in a probe response. Never blocks, and returns an empty list while entries are being
+    /// applied.
     pub fn own_checks(&self) -> Vec<(u64, u64)> {
         self.tables()
             .checks_at_once()
@@ -19,19 +20,21 @@ impl Consensus {
             .collect()
     }
 
-    /// What every other master that answered its last probe said of its own.
+    /// Returns the state hashes reported by each peer that responded to its latest probe.
     pub(crate) fn checks_of_others(&self) -> BTreeMap<MasterId, Vec<Check>> {
         let probes = self.0.probes.lock();
-        let answering = probes.iter().filter(|(_, probed)| probed.reachable);
-        answering.map(|(master, probed)| (*master, probed.checks.clone())).collect()
+        let responding = probes.iter().filter(|(_, probed)| probed.reachable);
+        responding.map(|(master, probed)| (*master, probed.checks.clone())).collect()
     }
 
-    /// States differ at this entry, and no majority tells who is right.
+    /// Records that the masters' state hashes differ at log entry `index`, and that no majority
+    /// shows which is right.
     pub(crate) fn note_split(&self, index: u64) {
         self.0.split.store(index, Ordering::Relaxed);
     }
 
-    /// The newest entry at which states were found to differ without a majority; 0 for none.
+    /// Returns the newest log index at which the masters' state hashes differed without a majority
+    /// for either side, or 0 if that has not happened.
     pub fn split(&self) -> u64 {
         self.0.split.load(Ordering::Relaxed)
     }

@@ -1,4 +1,5 @@
-//! What a master knows of its group: its quorum, the members, and what their probes brought.
+//! Types that describe a master's view of its Raft group: the quorum, the members, and the results
+//! of probing them.
 
 use crate::mesh::latency::Latency;
 use crate::space::DiskSpace;
@@ -6,84 +7,85 @@ use saltern_store::Check;
 use saltern_wire::profile::Profile;
 use saltern_wire::{LogicalTime, MasterId};
 
-/// Contact to a majority, as this master knows it.
+/// A master's view of its contact with a majority of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quorum {
-    /// Whether there was contact within the lease, and this master is known to have caught up since
-    /// it began.
+    /// Whether this master had contact with a majority within the lease, and is known to have
+    /// caught up since that contact began.
     pub fresh: bool,
-    /// Whether there was contact within the lease.
+    /// Whether this master had contact with a majority within the lease.
     pub contact: bool,
-    /// If not: milliseconds since the last contact (since the start, if there was none).
+    /// The time for which the tables may have been out of date, in milliseconds, or `None` if they
+    /// are fresh. Counted from the master's start if it never had contact.
     pub stale_ms: Option<u64>,
-    /// The leader, if known.
+    /// The current leader, or `None` if it is unknown or there is no contact with a majority.
     pub leader: Option<MasterId>,
-    /// Raft term.
+    /// The current Raft term.
     pub term: u64,
 }
 
-/// One member of the group.
+/// The status of one member of the Raft group, as this master sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftMember {
-    /// Who.
+    /// The member's id.
     pub id: MasterId,
-    /// Whether it votes.
+    /// Whether the member is a voter, as opposed to a learner.
     pub voter: bool,
-    /// Newest index it is known to have: exact at the leader, its applied index as last probed
-    /// elsewhere.
+    /// The highest log index that the member is known to have. On the leader, this is the exact
+    /// match index. Elsewhere, it is the applied index from the latest probe.
     pub last_log: Option<u64>,
-    /// Whether it answered the last probe.
+    /// Whether the member responded to the latest probe.
     pub reachable: bool,
-    /// Round trip of the last probe, in microseconds.
+    /// The round-trip time of the latest probe, in microseconds.
     pub round_trip_us: Option<u64>,
-    /// Sessions it held at the last probe.
+    /// The number of minion sessions that the member had at the latest probe.
     pub sessions: Option<u64>,
-    /// Its program version.
+    /// The member's software version.
     pub version: Option<String>,
-    /// The newest feature level that its build knows.
+    /// The highest feature level that the member's build supports.
     pub level: Option<u32>,
 }
 
-/// The group, as this master sees it.
+/// The status of the Raft group, as this master sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftStatus {
-    /// Contact to a majority.
+    /// This master's contact with a majority.
     pub quorum: Quorum,
-    /// The members, this one included.
+    /// The members of the group, including this master.
     pub members: Vec<RaftMember>,
-    /// Newest index in this master's log.
+    /// The index of the newest entry in this master's log.
     pub last_log: u64,
-    /// Newest index applied here.
+    /// The index of the newest entry that this master has applied.
     pub applied: u64,
 }
 
-/// What the last probe of a master brought.
+/// The result of the latest probe, the periodic status request to another master.
 #[derive(Debug, Clone, Default)]
 pub struct Probed {
-    /// Whether it answered.
+    /// Whether the peer responded.
     pub reachable: bool,
-    /// How long the probe took, in microseconds.
+    /// The round-trip time of the probe, in microseconds.
     pub round_trip_us: Option<u64>,
-    /// How many minions are attached to it.
+    /// The number of minions connected to the peer.
     pub sessions: Option<u64>,
-    /// Its program's version.
+    /// The peer's software version.
     pub version: Option<String>,
-    /// The newest feature level that it knows.
+    /// The highest feature level that the peer supports.
     pub level: Option<u32>,
-    /// The hash of its state at some of its newest entries.
+    /// The hashes of the peer's tables at some of its newest log entries.
     pub checks: Vec<Check>,
-    /// The newest entry that it has applied.
+    /// The index of the newest log entry that the peer has applied.
     pub applied: Option<u64>,
-    /// Its wall clock less our monotonic clock, in microseconds.
+    /// The peer's wall clock minus this master's monotonic clock, in microseconds.
     pub wall_less_monotonic: Option<i128>,
-    /// The truth's time, if it leads.
+    /// The logical (cluster-wide) time, if the peer is the leader.
     pub time: Option<LogicalTime>,
-    /// The room on its disk.
+    /// The free space on the peer's disk.
     pub room: Option<DiskSpace>,
-    /// What it measured of its own links.
+    /// The latencies that the peer measured on its own links.
     pub latencies: Vec<Latency>,
-    /// The profile that it runs with.
+    /// The Raft timing profile that the peer runs with.
     pub runs: Option<Profile>,
-    /// The number of the state secret in force, if it holds that one.
+    /// The epoch of the current state secret, if the peer holds that secret.
     pub secret: Option<u64>,
 }

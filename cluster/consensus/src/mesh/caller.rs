@@ -1,5 +1,6 @@
-//! Calls to one master over one channel: many at a time on one connection, dialled when first
-//! needed and dropped when it is silent for as long as a call may take.
+//! The client for requests to one master over one channel. Concurrent requests share one
+//! connection. The connection is opened on first use, and is dropped if requests keep timing out
+//! without any response.
 
 use crate::mesh::message::{Channel, Numbered, Request, Response};
 use crate::mesh::{DIAL_WITHIN, Mesh, MeshError};
@@ -18,40 +19,49 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Questions that may wait to be sent on one connection. More means that the peer does not read.
+/// The maximum number of requests queued for sending on one connection. A full queue means that the
+/// peer is not reading.
 const QUEUE_MAX: usize = 4096;
 
-/// The silence after which a connection is dropped: two round trips at the highest latency that a
-/// profile allows, plus a margin.
+/// The total time of consecutive unanswered requests after which a connection is dropped, in
+/// milliseconds. It allows two round trips at the highest supported latency, plus a margin.
 const SILENT_MS_MAX: u64 = 600;
 
-/// Asks one master over one channel.
+/// A client that sends requests to one master over one channel, and reconnects when needed.
 pub struct Caller {
     to: MasterId,
     channel: Channel,
     slot: tokio::sync::Mutex<Slot>,
 }
 
-/// The connection, and the dialling of the next one. Dialling goes on while no caller waits for it:
-/// over a slow link it takes longer than a heartbeat may, and would never come to an end if every
-/// heartbeat began it anew.
+/// A caller's current connection, or the attempt in progress to open one.
+///
+/// The attempt continues even when no request waits for it. On a slow link, connecting takes longer
+/// than a heartbeat's timeout, so it would never finish if each heartbeat restarted it.
 #[derive(Default)]
 struct Slot {
     connection: Option<Arc<Connection>>,
     dialling: Option<JoinHandle<Result<Link, MeshError>>>,
 }
 
+/// An open connection to a peer, which matches responses to requests by their number.
 struct Connection {
     outgoing: mpsc::Sender<Bytes>,
+    /// The requests that wait for a response.
     waiting: Mutex<Waiting>,
+    /// The number of the next request.
     next: AtomicU64,
+    /// The number of responses received so far.
     heard: AtomicU64,
-    /// Milliseconds of calls in a row that brought nothing.
+    /// The sum of the timeouts of the requests that have expired since the last response, in
+    /// milliseconds.
     silent_ms: AtomicU64,
     closed: CancellationToken,
+    /// A guard that cancels `closed` when the connection is dropped.
     _end: DropGuard,
 }
 
+/// The requests on one connection that wait for a response, by request number.
 #[derive(Default)]
 struct Waiting {
     replies: BTreeMap<u64, oneshot::Sender<Response>>,
@@ -59,31 +69,36 @@ struct Waiting {
 }
 
 impl Caller {
-    /// For calls to `to`; nothing is dialled yet.
+    /// Creates a client for master `to`. Does not connect yet.
     pub fn new(to: MasterId, channel: Channel) -> Self {
         Self { to, channel, slot: tokio::sync::Mutex::default() }
     }
 
-    /// Asks and waits for the reply, at most `within` for dialling and reply together.
+    /// Sends `request` and waits for the response. `timeout` covers both connecting and waiting.
+    ///
+    /// Fails with `Unreachable` or `UnknownMaster` if the request was not sent. Fails with
+    /// `Unanswered` if it was queued for sending, but the connection closed or the timeout passed.
     pub async fn ask(
         &self,
         mesh: &Arc<Mesh>,
         request: &Request,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Response, MeshError> {
-        let deadline = tokio::time::sleep(within);
+        let deadline = tokio::time::sleep(timeout);
         tokio::pin!(deadline);
         let connection = tokio::select! {
-            connection = self.connected(mesh, within) => connection?,
+            connection = self.connected(mesh, timeout) => connection?,
             () = &mut deadline => return Err(self.unreachable("dialling took too long")),
         };
+
+        // Register for the response before queuing the request, so that it cannot be missed.
         let number = connection.next.fetch_add(1, Ordering::Relaxed);
-        let deadline_ms = u64::try_from(within.as_millis()).ok();
+        let deadline_ms = u64::try_from(timeout.as_millis()).ok();
         let body = saltern_wire::encode(&Numbered { number, deadline_ms, body: request.clone() });
         let reply = connection
             .expect(number)
             .ok_or_else(|| self.unreachable("the connection was just closed"))?;
-        let heard_before = connection.heard.load(Ordering::Relaxed);
+        let responses_before = connection.heard.load(Ordering::Relaxed);
         if connection.outgoing.try_send(body.into()).is_err() {
             connection.forget(number);
             return Err(self.unreachable("the connection does not drain"));
@@ -94,25 +109,28 @@ impl Caller {
             reply = reply => reply.map_err(|_| unanswered("the connection closed".into())),
             () = &mut deadline => {
                 connection.forget(number);
-                // Nothing at all came back in the time of a whole call: frozen, or cut off without
-                // a reset. TCP would go on for minutes; a new connection finds out at once when the
-                // peer is back. One short call says nothing, because the round trip may be longer
-                // than it.
-                if connection.heard.load(Ordering::Relaxed) == heard_before {
-                    let waited = cast::millis(within);
-                    if connection.silent_ms.fetch_add(waited, Ordering::Relaxed).saturating_add(waited) >= SILENT_MS_MAX {
+                // If nothing at all arrived during this request, the peer may be frozen or cut off
+                // without a reset. TCP would retry for minutes, whereas a new connection notices at
+                // once when the peer is back. One short request proves nothing, since a round trip
+                // may take longer, so add up the silent time before closing.
+                if connection.heard.load(Ordering::Relaxed) == responses_before {
+                    let waited_ms = cast::millis(timeout);
+                    let earlier_ms = connection.silent_ms.fetch_add(waited_ms, Ordering::Relaxed);
+                    if earlier_ms.saturating_add(waited_ms) >= SILENT_MS_MAX {
                         connection.closed.cancel();
                     }
                 }
-                Err(unanswered(format!("no reply within {within:?}")))
+                Err(unanswered(format!("no reply within {timeout:?}")))
             }
         }
     }
 
+    /// Returns the open connection to the peer. If there is none, starts connecting or joins the
+    /// attempt in progress.
     async fn connected(
         &self,
         mesh: &Arc<Mesh>,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Arc<Connection>, MeshError> {
         let mut slot = self.slot.lock().await;
         if let Some(connection) =
@@ -121,14 +139,15 @@ impl Caller {
             return Ok(Arc::clone(connection));
         }
 
+        // Connect in a separate task, so that the attempt survives if this request times out.
         slot.connection = None;
-        let place = mesh.place(self.channel);
+        let runtime = mesh.place(self.channel);
         let dialling = slot.dialling.get_or_insert_with(|| {
             let mesh = Arc::clone(mesh);
             let to = self.to;
             let channel = self.channel;
-            // It ends by itself, whether or not a caller still waits.
-            place.spawn(async move { mesh.open(to, channel, within.max(DIAL_WITHIN)).await })
+            // The task has its own timeout, so it ends even if no caller waits for it.
+            runtime.spawn(async move { mesh.open(to, channel, timeout.max(DIAL_WITHIN)).await })
         });
 
         let dialled = dialling.await;
@@ -136,7 +155,7 @@ impl Caller {
         let link = dialled.unwrap_or_else(|error| {
             Err(self.unreachable(&format!("dialling ended early: {error}")))
         })?;
-        let connection = Connection::start(link, &place);
+        let connection = Connection::start(link, &runtime);
         slot.connection = Some(Arc::clone(&connection));
         Ok(connection)
     }
@@ -147,9 +166,9 @@ impl Caller {
 }
 
 impl Connection {
-    /// Starts the connection's two tasks at `place`. They end when it closes; dropping the last
-    /// handle closes it.
-    fn start(link: Link, place: &Handle) -> Arc<Self> {
+    /// Spawns the send and receive tasks for `link` on `runtime`. The tasks end when the connection
+    /// closes, which happens at the latest when its last handle is dropped.
+    fn start(link: Link, runtime: &Handle) -> Arc<Self> {
         let (outgoing, queue) = mpsc::channel(QUEUE_MAX);
         let closed = CancellationToken::new();
         let connection = Arc::new(Self {
@@ -162,11 +181,13 @@ impl Connection {
             _end: closed.clone().drop_guard(),
         });
 
-        place.spawn(send_all(link.sender, queue, closed.clone()));
-        place.spawn(receive_all(link.receiver, Arc::downgrade(&connection), closed));
+        runtime.spawn(send_all(link.sender, queue, closed.clone()));
+        runtime.spawn(receive_all(link.receiver, Arc::downgrade(&connection), closed));
         connection
     }
 
+    /// Registers request `number` and returns the receiver for its response, or `None` if the
+    /// connection is closed.
     fn expect(&self, number: u64) -> Option<oneshot::Receiver<Response>> {
         let mut waiting = self.waiting.lock();
         if waiting.over {
@@ -177,10 +198,13 @@ impl Connection {
         Some(receiver)
     }
 
+    /// Stops waiting for the response to request `number`.
     fn forget(&self, number: u64) {
         self.waiting.lock().replies.remove(&number);
     }
 
+    /// Passes `reply` to the caller that waits for it, if any, and resets the connection's silent
+    /// time.
     fn deliver(&self, reply: Numbered<Response>) {
         self.heard.fetch_add(1, Ordering::Relaxed);
         self.silent_ms.store(0, Ordering::Relaxed);
@@ -198,6 +222,8 @@ impl Connection {
     }
 }
 
+/// Writes queued requests to the connection until it closes. Closes the connection if a write
+/// fails.
 async fn send_all(
     mut sender: Box<dyn LinkSender>,
     mut queue: mpsc::Receiver<Bytes>,
@@ -217,6 +243,8 @@ async fn send_all(
     }
 }
 
+/// Reads responses from the connection and delivers them to the waiting callers. If the connection
+/// closes or a response cannot be decoded, fails all waiting requests and returns.
 async fn receive_all(
     mut receiver: Box<dyn LinkReceiver>,
     connection: std::sync::Weak<Connection>,
@@ -236,7 +264,10 @@ async fn receive_all(
         ) {
             Ok(reply) => connection.deliver(reply),
             Err(error) => {
-                tracing::warn!(%error, "a master sent a reply that cannot be read; closing the connection");
+                tracing::warn!(
+                    %error,
+                    "a master sent a reply that cannot be read; closing the connection"
+                );
                 break;
             }
         }

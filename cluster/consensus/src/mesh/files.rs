@@ -1,79 +1,82 @@
-//! What masters say to each other about revisions of files and pillar.
+//! The messages with which masters replicate git revisions of files and pillar to each other.
 
 use saltern_wire::LogicalTime;
 use saltern_wire::files::{ObjectId, TreeKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// A question about the repository of one tree.
+/// A request to another master about its git repository of files or of pillar.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilesRequest {
-    /// Which repository.
+    /// The repository that the request is about.
     pub tree: TreeKind,
-    /// The question.
+    /// The operation to perform.
     pub call: FilesCall,
 }
 
-/// What is asked of a repository.
+/// An operation that one master requests on another master's repository of files or pillar.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FilesCall {
-    /// Which revisions are on your disk? Replied by [`FilesReply::Inventory`].
+    /// Lists the revisions on the peer's disk. The response is [`FilesReply::Inventory`].
     Inventory,
-    /// Fetch this revision: it is about to be proposed. Replied by [`FilesReply::Held`] or
-    /// [`FilesReply::Working`].
+    /// Requests that the peer fetch a revision that is about to be proposed. The response is
+    /// [`FilesReply::Held`] or [`FilesReply::Working`].
     Offer {
-        /// The revision.
+        /// The git commit of the revision.
         commit: ObjectId,
-        /// Keep it until the log has passed this time, even if no entry names it.
+        /// The logical time until which the peer must retain the revision, even if no log entry
+        /// refers to it.
         until: LogicalTime,
     },
-    /// Make a pack, in the place of my last one. Replied as a [`FilesCall::Read`] at offset 0 is;
-    /// harmless to repeat.
+    /// Requests a git pack, which replaces the requester's previous one. The response is the same
+    /// as for [`FilesCall::Read`] at offset 0. Safe to repeat.
     Pack {
-        /// Drawn by the asker: two packs of the same revisions may differ.
+        /// A random id that the requester chooses for this transfer. It is needed because two packs
+        /// of the same revisions may differ.
         transfer: u64,
-        /// The revisions that the asker lacks.
+        /// The revisions that the requester lacks.
         want: Vec<ObjectId>,
-        /// Those that it holds.
+        /// The revisions that the requester already has.
         have: Vec<ObjectId>,
     },
-    /// A part of that pack. Replied by [`FilesReply::Part`] or [`FilesReply::Working`].
+    /// Reads a chunk of the pack that [`FilesCall::Pack`] requested. The response is
+    /// [`FilesReply::Part`] or [`FilesReply::Working`].
     Read {
-        /// Which pack.
+        /// The id of the transfer that created the pack.
         transfer: u64,
-        /// Where the part begins, in bytes.
+        /// The offset of the chunk in the pack, in bytes.
         offset: u64,
     },
 }
 
-/// The reply.
+/// A master's response to a request about its repository of files or pillar.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FilesReply {
-    /// What is on its disk.
+    /// The revisions on the master's disk.
     Inventory(Inventory),
-    /// The revision is whole and synced.
+    /// The offered revision is complete and synced to disk.
     Held,
-    /// Under way: ask again.
+    /// The operation is still in progress, and the request should be repeated.
     Working,
-    /// A part of a pack.
+    /// A chunk of a git pack.
     Part {
-        /// The size of the whole pack, in bytes.
+        /// The size of the entire pack, in bytes.
         size: u64,
-        /// The part.
+        /// The bytes of the chunk.
         #[serde(with = "serde_bytes")]
         data: Vec<u8>,
     },
 }
 
-/// What one repository holds.
+/// The contents and health of one master's repository of files or pillar.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
-    /// Whole and synced revisions; none of a corrupt repository.
+    /// The revisions that are complete and synced to disk. Empty if the repository is corrupt.
     pub held: BTreeSet<ObjectId>,
-    /// What keeps it from holding more.
+    /// The problem that prevents the repository from storing more revisions, if any.
     pub trouble: Option<String>,
-    /// What keeps it from following its directories and remotes.
+    /// The problems that prevent the master from following its source directories and git remotes.
     pub problems: Vec<String>,
-    /// A digest of the remotes in its configuration, if it has any.
+    /// A digest of the git remotes in the master's configuration, if it has any.
     pub remotes: Option<ObjectId>,
 }

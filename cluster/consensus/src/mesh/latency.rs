@@ -1,4 +1,5 @@
-//! Measured latencies between masters. Pure: round trips come in, figures go out.
+//! Latency statistics for the links between masters, computed from the round-trip times of probes.
+//! This module does no I/O.
 
 use saltern_wire::MasterId;
 use saltern_wire::api::RoundTrip;
@@ -7,42 +8,44 @@ use saltern_wire::profile::Profile;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Probes that figures are made of: four minutes of them, long enough for a rank of one in a
-/// hundred to mean something and short enough that a change of latency is seen.
+/// The number of recent probes from which a link's latency is computed, about four minutes' worth.
+/// This is enough for a meaningful 99th percentile, and few enough to notice a change.
 const SAMPLES_MAX: usize = 256;
 
-/// Probes without which nothing is concluded: a fresh process or a busy start says little about a
-/// distance.
+/// The minimum number of probes for a latency measurement to be trusted. The first probes after a
+/// start are often slow for reasons unrelated to the network.
 pub const SAMPLES_MIN: u32 = 20;
 
-/// Probes below which a link is new.
+/// The number of probes below which a link between two masters counts as newly opened.
 const SAMPLES_NEW: usize = 5;
 
-/// What one master measured of the link to another.
+/// One master's latency measurement of its link to another master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Latency {
-    /// To whom.
+    /// The master at the other end of the link.
     pub to: MasterId,
-    /// How long a round trip takes.
+    /// The median and 99th percentile of the round-trip time.
     pub round_trip: RoundTrip,
-    /// Whether it answered the last probe.
+    /// Whether the other master responded to the latest probe.
     pub reachable: bool,
 }
 
-/// Every latency that one master knows: its own, measured, and what the others say of theirs.
+/// All latencies between masters that this master knows, both from its own probes and from its
+/// peers' reports.
 #[derive(Debug, Clone, Default)]
 pub struct Latencies {
     own: BTreeMap<MasterId, Samples>,
     told: BTreeMap<MasterId, PeerReport>,
 }
 
-/// What another master said of itself.
+/// The latencies and the Raft timing profile that a peer reported in its probe response.
 #[derive(Debug, Clone, Default)]
 struct PeerReport {
     latencies: Vec<Latency>,
     runs: Option<Profile>,
 }
 
+/// The recent round-trip times to one peer, and whether it responded to the latest probe.
 #[derive(Debug, Clone, Default)]
 struct Samples {
     round_trips_us: VecDeque<u64>,
@@ -50,38 +53,41 @@ struct Samples {
 }
 
 impl Samples {
+    /// Returns the median and 99th percentile of the samples, or `None` if there are none.
     fn figures(&self) -> Option<RoundTrip> {
         let mut sorted: Vec<u64> = self.round_trips_us.iter().copied().collect();
         sorted.sort_unstable();
         let last = sorted.len().checked_sub(1)?;
         let count = cast::saturating::<u32>(sorted.len());
 
-        // Of fewer than a hundred the slowest one alone says nothing: a start, a pause, a lost
-        // packet.
-        let beyond = (sorted.len() / 100).max(usize::from(count >= SAMPLES_MIN));
-        Some(RoundTrip { p50_us: sorted[last / 2], p99_us: sorted[last - beyond], count })
+        // Skip the slowest 1 % of the samples. Once there are enough samples, skip at least one,
+        // because a single slow probe may be due to a start, a pause or a lost packet.
+        let outliers = (sorted.len() / 100).max(usize::from(count >= SAMPLES_MIN));
+        Some(RoundTrip { p50_us: sorted[last / 2], p99_us: sorted[last - outliers], count })
     }
 }
 
 impl Latencies {
-    /// What `from` says of its own round trips, and the profile that it runs with.
+    /// Stores the latencies and the Raft timing profile that the peer `from` reported.
     pub(crate) fn handle_report(
         &mut self,
         from: MasterId,
         latencies: Vec<Latency>,
-        runs: Option<Profile>,
+        profile: Option<Profile>,
     ) {
-        self.told.insert(from, PeerReport { latencies, runs });
+        self.told.insert(from, PeerReport { latencies, runs: profile });
     }
 
-    /// A probe of `to` came back after so many microseconds, or not at all. The first one after a
-    /// silence had to dial, and says nothing of the distance.
+    /// Records the round-trip time of a probe to `to`, or `None` if the probe got no response.
+    ///
+    /// The first successful probe after an outage is not used as a sample, because it includes the
+    /// time to connect.
     pub(crate) fn handle_round_trip(&mut self, to: MasterId, round_trip_us: Option<u64>) {
         let samples = self.own.entry(to).or_default();
-        let dialled = !samples.reachable;
+        let had_to_connect = !samples.reachable;
         samples.reachable = round_trip_us.is_some();
 
-        if let Some(round_trip_us) = round_trip_us.filter(|_| !dialled) {
+        if !had_to_connect && let Some(round_trip_us) = round_trip_us {
             samples.round_trips_us.push_back(round_trip_us);
             if samples.round_trips_us.len() > SAMPLES_MAX {
                 samples.round_trips_us.pop_front();
@@ -89,13 +95,13 @@ impl Latencies {
         }
     }
 
-    /// Forgets masters that are gone.
+    /// Discards the measurements and reports of all peers that are not in `masters`.
     pub fn retain(&mut self, masters: &BTreeSet<MasterId>) {
         self.own.retain(|id, _| masters.contains(id));
         self.told.retain(|id, _| masters.contains(id));
     }
 
-    /// This master's own latencies, for the others.
+    /// Returns the latencies that this master measured itself, for reporting to its peers.
     pub fn own(&self) -> Vec<Latency> {
         let link = |(to, samples): (&MasterId, &Samples)| {
             Some(Latency { to: *to, round_trip: samples.figures()?, reachable: samples.reachable })
@@ -103,44 +109,49 @@ impl Latencies {
         self.own.iter().filter_map(link).collect()
     }
 
-    /// Whether the link to `to` was never looked at, or is open and hardly measured.
+    /// Returns whether the link to master `to` has never been probed, or is up but has fewer than
+    /// five samples.
     pub fn is_new(&self, to: MasterId) -> bool {
         let few =
             |samples: &Samples| samples.reachable && samples.round_trips_us.len() < SAMPLES_NEW;
         self.own.get(&to).is_none_or(few)
     }
 
-    /// What this master measured of the link to `to`.
+    /// Returns this master's measurement of the round-trip time to master `to`, or `None` if there
+    /// are no samples.
     pub fn to(&self, to: MasterId) -> Option<RoundTrip> {
         self.own.get(&to)?.figures()
     }
 
-    /// What `from` says of its latencies.
+    /// Returns the latencies that the peer `from` reported. Empty if it has not reported any.
     pub fn of(&self, from: MasterId) -> &[Latency] {
-        self.told.get(&from).map_or(&[], |told| told.latencies.as_slice())
+        self.told.get(&from).map_or(&[], |report| report.latencies.as_slice())
     }
 
-    /// The profile that `from` runs with; `None` if it has a timing of its own, or never said.
+    /// Returns the Raft timing profile that the peer `from` runs with. Returns `None` if it uses a
+    /// custom timing or has not reported.
     pub fn runs(&self, from: MasterId) -> Option<Profile> {
         self.told.get(&from)?.runs
     }
 
-    /// Every known latency as `self_id` sees the world, by pair. Where both ends have measured, the
-    /// slower figure counts, unless only the other one has enough samples: a master that has just
-    /// restarted must not hide what its peer knows.
+    /// Returns one latency for each measured pair of masters. `self_id` is the id of this master.
+    ///
+    /// If both ends have measured a link, the slower median is used. But a measurement with enough
+    /// samples always wins over one with too few, so that a restarted master does not mask its
+    /// peer's data.
     pub fn pairs(&self, self_id: MasterId) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
         let own = self.own().into_iter().map(|link| (self_id, link));
-        let told = self
+        let reported = self
             .told
             .iter()
-            .flat_map(|(from, told)| told.latencies.iter().map(|link| (*from, *link)));
+            .flat_map(|(from, report)| report.latencies.iter().map(|link| (*from, *link)));
 
         let mut pairs: BTreeMap<(MasterId, MasterId), RoundTrip> = BTreeMap::new();
-        for (from, link) in own.chain(told) {
+        for (from, link) in own.chain(reported) {
             let pair = pair(from, link.to);
             let rank =
                 |round_trip: &RoundTrip| (round_trip.count >= SAMPLES_MIN, round_trip.p50_us);
-            if pairs.get(&pair).is_none_or(|held| rank(held) < rank(&link.round_trip)) {
+            if pairs.get(&pair).is_none_or(|best| rank(best) < rank(&link.round_trip)) {
                 pairs.insert(pair, link.round_trip);
             }
         }
@@ -149,7 +160,7 @@ impl Latencies {
     }
 }
 
-/// A pair is the same whichever master is named first.
+/// Returns the two ids in ascending order, as a key that is the same for both directions of a link.
 pub fn pair(one: MasterId, other: MasterId) -> (MasterId, MasterId) {
     if one <= other { (one, other) } else { (other, one) }
 }
@@ -197,6 +208,8 @@ mod tests {
     fn figures_are_ranks_over_what_was_seen_lately() {
         let mut latencies = Latencies::default();
         assert_eq!(latencies.to(FAR), None);
+
+        // The first probe includes connecting, and is not counted.
         latencies.handle_round_trip(FAR, Some(300));
         (1..=100).for_each(|us| latencies.handle_round_trip(FAR, Some(us)));
         assert_eq!(latencies.to(FAR), Some(RoundTrip { p50_us: 50, p99_us: 99, count: 100 }));
@@ -217,7 +230,7 @@ mod tests {
 
     #[test]
     fn a_pair_has_one_figure_whichever_end_measured_it() {
-        let told = |to, p50_us| Latency {
+        let reported = |to, p50_us| Latency {
             to,
             round_trip: RoundTrip { p50_us, p99_us: p50_us, count: 20 },
             reachable: true,
@@ -227,7 +240,7 @@ mod tests {
         latencies.handle_round_trip(FAR, Some(80));
         latencies.told.insert(
             FAR,
-            PeerReport { latencies: vec![told(US, 90), told(THIRD, 220)], runs: None },
+            PeerReport { latencies: vec![reported(US, 90), reported(THIRD, 220)], runs: None },
         );
         let pairs = latencies.pairs(US);
         assert_eq!(pairs[&(US, FAR)].p50_us, 90);

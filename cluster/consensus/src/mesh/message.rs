@@ -1,5 +1,5 @@
-//! What masters say to each other. Raft's messages travel packed by [`crate::raft::types::pack`]:
-//! this file need not know them.
+//! The messages that masters exchange. Raft's own messages are carried as opaque bytes, encoded by
+//! [`crate::raft::types::pack`], so this module does not depend on their types.
 
 use crate::mesh::latency::Latency;
 use crate::mesh::presence::Dispatch;
@@ -18,28 +18,32 @@ use saltern_wire::{LogIndex, LogicalTime, MasterId, Ordinal};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A connection's purpose; the first byte that is sent on it.
+/// The purpose of a connection between two masters. It is announced in the connection's first
+/// message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Channel {
-    /// Append streams.
+    /// Streams of Raft log entries.
     Replicate = 1,
-    /// Heartbeats, votes, leader transfer.
+    /// Raft heartbeats, votes and leadership transfers.
     Control = 2,
-    /// Snapshots, and packs of files.
+    /// Raft snapshots, and git packs of files or pillar.
     Snapshot = 3,
-    /// Proposals of the control lane, presence, probes.
+    /// Proposals of the control lane, minion presence updates, and probes.
     Work = 4,
-    /// Proposals of the bulk lane: a revocation never stands behind them on a connection.
+    /// Proposals of the bulk lane, such as job returns. Their own connection keeps them from
+    /// delaying urgent commands such as a key revocation.
     Bulk = 5,
 }
 
 impl Channel {
-    /// The first message of a connection.
+    /// Returns the first message of a connection, which holds the protocol version and this
+    /// channel.
     pub fn hello(self) -> Bytes {
         Bytes::copy_from_slice(&[HELLO_VERSION, self as u8])
     }
 
-    /// Reads the first message of a connection.
+    /// Parses the first message of a connection. Returns `None` if its protocol version or channel
+    /// is unknown.
     pub fn from_hello(message: &[u8]) -> Option<Self> {
         match message {
             [HELLO_VERSION, 1] => Some(Self::Replicate),
@@ -52,19 +56,20 @@ impl Channel {
     }
 }
 
-/// Version of the mesh's framing.
+/// The version of the framing protocol between masters.
 const HELLO_VERSION: u8 = 1;
 
-/// A question with a number; replies carry the same number.
+/// The envelope of a request or response between masters. A response carries the number of its
+/// request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Numbered<T> {
-    /// Unique within the connection.
+    /// The request's number, which is unique within the connection.
     pub number: u64,
-    /// How long the asker waits, in milliseconds: a question that waited longer for its turn is
-    /// dropped. Absent in replies.
+    /// The requester's timeout, in milliseconds. The receiver drops a request that stays queued for
+    /// longer. Absent in responses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
-    /// The question or reply.
+    /// The request or response.
     pub body: T,
 }
 
@@ -76,129 +81,143 @@ impl Encoded for Numbered<Response> {
     const KIND: u8 = 82;
 }
 
-/// A question to another master.
+/// A request from one master to another.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Request {
-    /// A message of Raft.
+    /// A Raft protocol message.
     Raft(RaftCall),
-    /// Asks the leader to propose.
+    /// Forwards a proposal to the leader. The response is [`Response::Proposed`].
     Propose {
-        /// What; the leader stamps it anew.
+        /// The proposal. The leader replaces its timestamp.
         proposal: Box<Proposal>,
-        /// Whether it may wait behind control proposals.
+        /// Whether the proposal uses the bulk lane, and so may wait behind control proposals.
         bulk: bool,
-        /// How long the asker waits, in milliseconds.
+        /// The requester's timeout, in milliseconds.
         deadline_ms: u64,
     },
-    /// Asks the leader for an index that is safe to read at.
+    /// Requests a Raft read index from the leader. The response is [`Response::ReadIndex`].
     ReadIndex,
-    /// Are you there, what time is it, how many sessions have you?
+    /// Checks that the peer is alive and requests its status, such as its clock and session count.
+    /// The response is [`Response::Probe`].
     Probe,
-    /// Sessions of the asking master.
+    /// Reports which minions are connected to the sending master.
     Presence(crate::mesh::presence::PresenceUpdate),
-    /// The asking master's data cannot be trusted: it takes part no more. What was found, for
-    /// people.
+    /// Reports that the sending master has stopped because its data is corrupt. The text describes
+    /// the corruption for operators.
     Quarantined(String),
-    /// The asking master lost its data and wants to come back under a fresh id.
+    /// Requests that the sending master, which lost its data, may rejoin under a fresh id.
     Rejoin(Box<RejoinRequest>),
-    /// Has the leader ever sent entries to this master, or is it more than a joiner? Asked by a
-    /// master whose data directory holds nothing, before it takes any part. Passed on to the
-    /// leader; replied by [`Response::Known`].
+    /// Checks whether the cluster relies on a master's data, because the leader has sent it entries
+    /// or it is past the joining stage.
+    ///
+    /// A master with an empty data directory sends this before it takes part in Raft. The request
+    /// is forwarded to the leader, and the response is [`Response::Known`].
     Known {
-        /// Which master.
+        /// The master to check.
         master: MasterId,
     },
-    /// Asks the leader to hand leadership over. Replied by [`Response::HandingOver`].
+    /// Requests that the leader transfer its leadership. The response is [`Response::HandingOver`].
     HandOver {
-        /// To whom; the leader chooses if no master is named.
+        /// The new leader, or `None` to let the current leader choose.
         to: Option<MasterId>,
     },
-    /// Keep this state secret: it is about to be in force. Asked by the leader; replied by
-    /// [`Response::Done`] once on disk. Refused unless it is the secret that the log has committed
-    /// to.
+    /// Requests that the peer store a new state secret that is about to take effect. The leader
+    /// sends this, and the response is [`Response::Done`] once the secret is on disk. The peer
+    /// refuses any secret other than the one that the log has committed to.
     KeepSecret {
-        /// Its number.
+        /// The sequence number of the secret.
         epoch: u64,
-        /// The secret.
+        /// The new state secret.
         secret: Hidden,
     },
-    /// Gives the state secret in force to a master that missed it. Replied by
-    /// [`Response::StateSecret`].
+    /// Requests the current state secret, for a master that missed its distribution. The response
+    /// is [`Response::StateSecret`].
     StateSecret,
-    /// Begins a signature with the CA's key. Replied by [`Response::SignatureBegun`].
+    /// Starts the first round of a threshold signature with the CA's key. The response is
+    /// [`Response::SignatureBegun`].
     BeginSignature,
-    /// The asked master's part of a signature that the asker began with it. Replied by
-    /// [`Response::SignaturePart`].
+    /// Requests the peer's partial signature, after a [`Request::BeginSignature`] from the same
+    /// sender. The response is [`Response::SignaturePart`].
     FinishSignature(Box<Finish>),
-    /// Asks a dealer for its commitment to a sharing that the leader is about to propose. Replied
-    /// by [`Response::DealerCommitment`].
+    /// Requests a current shareholder's commitment for a redistribution (sharing) of the CA's key
+    /// that the leader is about to propose. The response is [`Response::DealerCommitment`].
     CommitToSharing {
-        /// The number of the sharing in force, whose shares are to be dealt.
+        /// The number of the current sharing, whose shares will be split.
         from: u64,
-        /// The new sharing.
+        /// The proposed new sharing.
         sharing: Sharing,
     },
-    /// Gather your share of this sharing of the CA's key. Asked by the leader; replied by
-    /// [`Response::ShareFormed`] or [`Response::DealersFailed`].
+    /// Requests that the peer form its new share of the CA's key from the parts that the dealers
+    /// hand out. The leader sends this. The response is [`Response::ShareFormed`] or
+    /// [`Response::DealersFailed`].
     FormShare {
-        /// Which sharing.
+        /// The number of the sharing (the round of redistribution).
         number: u64,
     },
-    /// What the asked master deals to the asking one in this sharing of the CA's key. Replied by
+    /// Requests the peer's contribution to the sender's new share of the CA's key. The response is
     /// [`Response::Part`].
     DealPart {
-        /// Which sharing.
+        /// The number of the sharing (the round of redistribution).
         number: u64,
     },
-    /// About revisions of files or pillar. Replied by [`Response::Files`].
+    /// A request about git revisions of files or pillar. The response is [`Response::Files`].
     Files(crate::mesh::files::FilesRequest),
-    /// Replied by [`Response::PillarSettings`].
+    /// Requests a digest of the peer's pillar rendering settings. The response is
+    /// [`Response::PillarSettings`].
     PillarSettings,
-    /// Asks minions that are attached to the asked master to move. Replied by
-    /// [`Response::Dispatched`].
+    /// Requests that the peer direct some of its connected minions to move to another master. The
+    /// response is [`Response::Dispatched`].
     Dispatch {
-        /// Which, by their numbers.
+        /// The ordinals of the minions to move.
         minions: Vec<Ordinal>,
-        /// To which master; each chooses if none is named.
+        /// The master to move to, or `None` to let each minion choose.
         to: Option<MasterId>,
     },
 }
 
-/// How a master that lost its data wants to come back. Who it was is what its connection proved;
-/// that its fresh key is its own is what the signature proves.
+/// The request of a master that lost its data to rejoin under a fresh id.
+///
+/// The TLS connection proves the master's former identity. The signature proves that the master
+/// owns the fresh key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RejoinRequest {
-    /// The master, with its fresh key.
+    /// The description of the rejoining master, with its fresh public key.
     pub joiner: Joiner,
-    /// Made with the fresh key, over its former id and the joiner.
+    /// The fresh key's signature over the master's former id and `joiner`.
     pub signature: Signature,
 }
 
 impl RejoinRequest {
-    /// Of the master that was `gone`, signed with its fresh `identity`, whose public half `joiner`
-    /// names.
-    pub fn new(gone: MasterId, joiner: Joiner, identity: &Identity) -> Self {
-        let signature = identity.sign(REJOIN_CONTEXT, &Self::statement(gone, &joiner));
+    /// Creates the rejoin request of the master that had the id `former_id`, and signs it with the
+    /// fresh `identity`. `joiner` must contain that identity's public key.
+    pub fn new(former_id: MasterId, joiner: Joiner, identity: &Identity) -> Self {
+        let signature = identity.sign(REJOIN_CONTEXT, &Self::statement(former_id, &joiner));
         Self { joiner, signature }
     }
 
-    /// The joiner, if it holds the key that it names and asks as the successor of `gone`.
-    pub fn verify(&self, gone: MasterId) -> Result<&Joiner, SignatureError> {
-        let statement = Self::statement(gone, &self.joiner);
+    /// Checks that the request was signed with the key in `joiner`, on behalf of the master that
+    /// had the id `former_id`. Returns the joiner.
+    ///
+    /// Fails if the signature does not match.
+    pub fn verify(&self, former_id: MasterId) -> Result<&Joiner, SignatureError> {
+        let statement = Self::statement(former_id, &self.joiner);
         self.joiner.public_key.verify(REJOIN_CONTEXT, &statement, &self.signature)?;
         Ok(&self.joiner)
     }
 
-    /// What is signed: the former id (8 bytes, big-endian), then the joiner.
-    fn statement(gone: MasterId, joiner: &Joiner) -> Vec<u8> {
-        [gone.0.to_be_bytes().as_slice(), &encode(joiner)].concat()
+    /// Returns the bytes that are signed: the former id (8 bytes, big-endian), followed by the
+    /// encoded joiner.
+    fn statement(former_id: MasterId, joiner: &Joiner) -> Vec<u8> {
+        [former_id.0.to_be_bytes().as_slice(), &encode(joiner)].concat()
     }
 }
 
-/// The sort of statement that a master signs to come back.
+/// The signature context of a rejoin request, which keeps the signature from being valid for any
+/// other purpose.
 const REJOIN_CONTEXT: &str = "saltern rejoin";
 
-/// A grant on its way. Holds the state secret: it is never printed.
+/// A join grant in a message between masters. Its `Debug` output omits the content, because the
+/// grant contains the state secret.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Granted(pub Box<JoinGrant>);
@@ -209,156 +228,168 @@ impl fmt::Debug for Granted {
     }
 }
 
-/// A message of Raft, packed.
+/// A Raft protocol message, whose payload is already encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RaftCall {
-    /// A single append: a heartbeat.
+    /// A single AppendEntries request, used as a heartbeat.
     Append(#[serde(with = "serde_bytes")] Vec<u8>),
     /// A request for a vote.
     Vote(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// Would you vote for me?
+    /// A pre-vote request, which checks whether the peer would grant its vote.
     PreVote(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// Lead from now on.
+    /// A request that the peer take over as the leader.
     TransferLeader(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// A snapshot is coming: its encoded manifest. Replied by what is missing.
+    /// The start of a snapshot transfer, with the encoded manifest. The response is
+    /// [`Response::SnapshotMissing`].
     SnapshotBegin(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// A piece of a snapshot file.
+    /// A chunk of a snapshot file.
     SnapshotChunk {
         /// The file's name in the manifest.
         file: String,
-        /// Where the piece belongs, in bytes.
+        /// The offset of the chunk in the file, in bytes.
         offset: u64,
-        /// The piece.
+        /// The bytes of the chunk.
         #[serde(with = "serde_bytes")]
         data: Vec<u8>,
     },
-    /// All pieces are there: install it. Packed vote and snapshot meta.
+    /// The end of a snapshot transfer, after which the peer installs the snapshot.
     SnapshotFinish {
-        /// The leader's vote.
+        /// The leader's encoded Raft vote.
         #[serde(with = "serde_bytes")]
         vote: Vec<u8>,
-        /// Raft's description.
+        /// The encoded Raft metadata of the snapshot.
         #[serde(with = "serde_bytes")]
         meta: Vec<u8>,
     },
 }
 
-/// A reply.
+/// A master's response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Response {
-    /// A reply of Raft, packed.
+    /// An encoded response to a Raft protocol message.
     Raft(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// Which pieces of the announced snapshot are missing: file and offset to go on from.
+    /// The files of the announced snapshot that are still incomplete, each with the byte offset at
+    /// which to resume.
     SnapshotMissing(Vec<(String, u64)>),
-    /// Done.
+    /// The request succeeded and has no result.
     Done,
-    /// What a proposal brought.
+    /// The outcome of a forwarded proposal.
     Proposed(Result<Proposed, ProposeRefusal>),
-    /// An index that is safe to read at once it is applied.
+    /// The log index that must be applied before a read is linearizable, or `None` if the peer
+    /// could not confirm that it is the leader.
     ReadIndex(Option<LogIndex>),
-    /// Answer to a probe.
+    /// The status of the responding master.
     Probe {
-        /// The answering master's wall clock, microseconds since the epoch.
+        /// The master's wall clock, in microseconds since the Unix epoch.
         wall_unix_micros: u64,
-        /// Sessions it holds.
+        /// The number of the master's minion sessions.
         sessions: u64,
-        /// Its program version.
+        /// The master's software version.
         version: String,
-        /// Its newest applied entry.
+        /// The index of the newest log entry that the master has applied.
         applied: LogIndex,
-        /// The truth's time, if it leads.
+        /// The logical (cluster-wide) time, if the master is the leader.
         time: Option<LogicalTime>,
-        /// The room on its disk.
+        /// The free space on the master's disk.
         #[serde(default)]
         room: Option<Box<DiskSpace>>,
-        /// The newest feature level that its build knows.
+        /// The highest feature level that the master's build supports.
         level: u32,
-        /// The hash of its state at some of its newest entries: entry and hash, oldest first.
+        /// The `(log index, hash of the tables)` pairs for some of the master's newest entries,
+        /// oldest first.
         #[serde(default)]
         checks: Vec<(u64, u64)>,
-        /// What it measured of its links to the other masters.
+        /// The latencies that the master measured to the other masters.
         #[serde(default)]
         latencies: Vec<Latency>,
-        /// The profile that it runs with; absent if it has a timing of its own.
+        /// The master's Raft timing profile, or `None` if it uses a custom timing.
         #[serde(default)]
         runs: Option<Profile>,
-        /// The number of the state secret in force, if it holds that one.
+        /// The epoch of the current state secret, if the master holds that secret.
         #[serde(default)]
         secret: Option<u64>,
-        /// The number of the sharing of the CA's key in force, if it should hold a share of that
-        /// and does not.
+        /// The number of the current sharing of the CA's key, if the master has lost its share of
+        /// it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lost_share: Option<u64>,
-        /// The cluster settings that its configuration sets.
+        /// The cluster settings that the master's configuration file specifies.
         #[serde(default)]
         configured: saltern_wire::settings::ConfiguredSettings,
     },
-    /// Answer to presence.
+    /// The acknowledgement of a presence update.
     Presence(crate::mesh::presence::Heard),
-    /// Answer to a wish to rejoin.
+    /// The outcome of a request to rejoin.
     Rejoined(Result<Granted, ApiError>),
-    /// Whether the cluster counts on what the master in question holds; `None` if there is no
-    /// leader to say so.
+    /// Whether the cluster relies on the data of the master in question, or `None` if there is no
+    /// leader to decide that.
     Known(Option<bool>),
-    /// Who is going to lead, or why no other master can.
+    /// The master that will become the leader, or the reason why no other master can.
     HandingOver(Result<MasterId, String>),
-    /// The state secret in force and its number; `None` if the answering master does not hold it.
+    /// The epoch and value of the current state secret, or `None` if the responding master does not
+    /// hold it.
     StateSecret(Option<(u64, Hidden)>),
-    /// What the answering master committed to for a signature.
+    /// The responding master's nonce commitment for a threshold signature.
     SignatureBegun(Began),
-    /// Its part of the signature.
+    /// The responding master's partial signature.
     SignaturePart(PartialSignature),
-    /// The public half of its share of the CA's key, which is on its disk.
+    /// The public key of the responding master's new share of the CA's key. The share is on its
+    /// disk.
     ShareFormed(PublicKey),
-    /// The dealers from which the answering master got no valid part, so that it has no share.
+    /// The dealers that sent the responding master no valid part, so that it could not form its
+    /// share of the CA's key.
     DealersFailed(Vec<(MasterId, DealerFault)>),
-    /// The answering master's commitment to its polynomial.
+    /// The responding master's commitment to the polynomial with which it will split its share of
+    /// the CA's key.
     DealerCommitment(DealerCommitment),
-    /// A part of the asking master's share of the CA's key.
+    /// The responding master's contribution to the requester's new share of the CA's key.
     Part(Hidden),
-    /// What became of the wish that minions move, by their numbers.
+    /// The outcome of the request to move, for each minion's ordinal.
     Dispatched(Vec<(Ordinal, Dispatch)>),
-    /// About revisions of files or pillar.
+    /// The response to a request about git revisions of files or pillar.
     Files(crate::mesh::files::FilesReply),
-    /// A digest of the settings by which it renders pillar.
+    /// A digest of the settings with which the responding master renders pillar.
     PillarSettings(String),
-    /// The asking master is no member of the cluster any more: this master list does not name it.
+    /// The requester has been removed from the cluster. The proof is this signed master list, which
+    /// omits it.
     Expelled(Box<Signed<MasterList>>),
-    /// The question could not be served.
+    /// The request could not be served, for the given reason.
     Failed(String),
 }
 
-/// How a dealer failed in a sharing of the CA's key.
+/// The way in which a dealer (a current shareholder) failed during a redistribution of the CA's
+/// key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DealerFault {
-    /// The dealer refused or did not answer, for this reason.
+    /// The dealer refused or did not respond, for the given reason.
     Unavailable(String),
-    /// The dealer's commitment does not fit its share, or its part does not fit its commitment.
+    /// The dealer's commitment does not match its share, or the part that it sent does not match
+    /// its commitment.
     Wrong,
 }
 
-/// A proposal that is in the log and applied at the leader.
+/// The result of a proposal that is committed and applied on the leader.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Proposed {
-    /// The entry's index.
+    /// The log index of the proposal's entry.
     pub revision: LogIndex,
-    /// The truth's time at the entry.
+    /// The logical (cluster-wide) time of the entry.
     pub time: LogicalTime,
-    /// What apply answered.
+    /// The state machine's result for the command, which may be a rejection.
     pub applied: Applied,
 }
 
-/// Why a master did not carry a proposal into the log.
+/// The reason why one attempt to propose on a master did not commit, or is not known to have
+/// committed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProposeRefusal {
-    /// It is not the leader; this one may be.
+    /// The master is not the leader. The value is the leader's id, if known.
     NotLeader(Option<MasterId>),
-    /// It leads but has lost its quorum. Nothing was written.
+    /// The master is the leader but has lost its quorum. Nothing was written.
     NoQuorum,
-    /// It may or may not be written.
+    /// The proposal may or may not have been written.
     Unknown,
-    /// Too much waits already. Nothing was written.
+    /// Too many proposals are already waiting. Nothing was written.
     Busy,
-    /// This disk is short of room. Nothing was written.
+    /// The given disk is too full for the command. Nothing was written.
     NoRoom(Box<DiskSpace>),
 }

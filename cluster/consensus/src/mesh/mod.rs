@@ -1,20 +1,24 @@
-//! Master to master: links that are authenticated by the cluster CA, and calls over them.
+//! The mesh, which is the network between masters. It provides connections authenticated by the
+//! cluster's CA, and requests over them.
 //!
 //! ```text
-//!   Mesh::ask(to, channel, request)          one request, one reply, many at a time   (caller)
-//!   Mesh::stream(to)                         append streams, pipelined in order       (raft::network)
-//!   Mesh::serve(listener, service)           the other side                           (server)
+//!   Mesh::call(to, channel, request)   concurrent requests and responses  (caller)
+//!   Mesh::open(to, channel)            pipelined, ordered append streams  (raft::network)
+//!   server::serve(transport, …)        the receiving side                 (server)
 //!
-//!   channels per peer: Replicate · Control (heartbeats, votes) · Snapshot · Work (proposals, presence, probes)
-//!                      · Bulk (proposals that carry what minions sent)
+//!   channels to each peer:  Replicate
+//!                           Control    heartbeats and votes
+//!                           Snapshot
+//!                           Work       proposals, presence and probes
+//!                           Bulk       proposals that carry data from minions
 //! ```
 //!
-//! Each channel is a connection of its own, so that a snapshot or a burst of proposals never stands
-//! before a heartbeat, nor returns before a revocation. Who is at the other end is what the
-//! transport proved ([`MeshTransport`]); messages never name their sender.
+//! Each channel has its own connection. So a snapshot or a burst of proposals never delays a
+//! heartbeat, and job returns never delay a key revocation. The transport ([`MeshTransport`])
+//! authenticates the peer, and messages never name their sender.
 //!
-//! **It refuses** to retry: a call has one deadline and one outcome, and the caller knows whether
-//! repeating is harmless.
+//! The mesh does not retry. Each request has one deadline and one outcome, because only the caller
+//! knows whether repeating it is safe.
 
 pub mod caller;
 pub mod files;
@@ -35,131 +39,146 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// How long dialling may take at least. TCP's and TLS's handshakes are two round trips; the longest
-/// that a profile bears are 250 ms each, and a processor's share comes on top. Longer would be felt
-/// when a link that was cut comes back.
+/// The minimum timeout for connecting to another master. The TCP and TLS handshakes take two round
+/// trips of at most 250 ms each (the highest supported latency), plus CPU time. A longer timeout
+/// would noticeably delay reconnecting after a link is restored.
 pub const DIAL_WITHIN: Duration = Duration::from_millis(700);
 
-/// How masters reach each other: TLS over TCP in production, simulated TCP in the simulation.
+/// The transport between masters. Production uses TLS over TCP, and the simulation uses simulated
+/// TCP.
 #[async_trait::async_trait]
 pub trait MeshTransport: Send + Sync + 'static {
-    /// Opens a link to `master` at `address`. The link is refused if another master answers there.
+    /// Opens a connection to `master` at `address`.
+    ///
+    /// Fails if connecting fails, or if a different master responds at that address.
     async fn dial(&self, master: MasterId, address: &Address) -> Result<Link, TransportError>;
-    /// Accepts links from other masters.
+    /// Starts listening on `bind` for connections from other masters.
+    ///
+    /// Fails if the address cannot be bound.
     async fn listen(&self, bind: &Address) -> Result<Box<dyn MeshListener>, TransportError>;
 }
 
-/// Accepts links from masters of the same cluster.
+/// A listener for connections from masters of the same cluster.
 #[async_trait::async_trait]
 pub trait MeshListener: Send + 'static {
-    /// The next link and who is at its other end. Cancel safe. An error means that the listener is
-    /// gone.
+    /// Waits for the next connection and returns it with the id of the authenticated peer. Cancel
+    /// safe.
+    ///
+    /// Fails only if the listener has shut down.
     async fn accept(&mut self) -> Result<(MasterId, Link), TransportError>;
 }
 
-/// Why a call brought no reply.
+/// The reason why a request to another master got no response.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum MeshError {
-    /// The master is not in the master list.
+    /// The master's address is unknown, because it is neither in the master list nor in the Raft
+    /// group.
     #[error("master {0} is neither in the master list nor in the group")]
     Stranger(MasterId),
-    /// Nothing was sent.
+    /// The master could not be reached, so the request was not sent.
     #[error("master {to} is unreachable: {cause}")]
     Unreachable {
-        /// Whom.
+        /// The master that the request was for.
         to: MasterId,
-        /// What was noticed.
+        /// A description of the failure.
         cause: String,
     },
-    /// It was sent, and the outcome is unknown.
+    /// The request was sent but no response arrived, so its outcome is unknown.
     #[error("master {to} gave no answer: {cause}")]
     Unanswered {
-        /// Whom.
+        /// The master that the request was sent to.
         to: MasterId,
-        /// What was noticed.
+        /// A description of the failure.
         cause: String,
     },
 }
 
-/// Where the tasks of connections run, if not on the runtime of their first caller.
+/// The Tokio runtimes on which the tasks of mesh connections run. Without these, a connection runs
+/// on the runtime of its first caller.
 #[derive(Debug, Clone)]
 pub struct Places {
-    /// Those of [`Channel::Control`].
+    /// The runtime for [`Channel::Control`] connections, which carry heartbeats and votes.
     pub urgent: Handle,
-    /// All others.
+    /// The runtime for all other connections.
     pub others: Handle,
 }
 
-/// The other masters, by id.
+/// The client side of the network between masters. It holds the peers' addresses and the
+/// connections to them.
 pub struct Mesh {
     transport: Arc<dyn MeshTransport>,
+    /// The addresses from the master list.
     addresses: Mutex<BTreeMap<MasterId, Address>>,
-    /// Addresses as the group's log holds them: what there is before the master list is applied.
+    /// The addresses from Raft's membership entries. These are the fallback for masters that are
+    /// not in the master list, for example before the list has been applied.
     members: Mutex<BTreeMap<MasterId, Address>>,
     callers: Mutex<BTreeMap<(MasterId, Channel), Arc<Caller>>>,
     places: Option<Places>,
 }
 
 impl Mesh {
-    /// A mesh that knows no peer yet.
+    /// Creates a mesh with no known peers.
     pub fn new(transport: Arc<dyn MeshTransport>) -> Arc<Self> {
         Self::at(transport, None)
     }
 
-    /// The same, with the tasks of its connections at `places`.
-    pub fn at(transport: Arc<dyn MeshTransport>, places: Option<Places>) -> Arc<Self> {
+    /// Creates a mesh with no known peers, whose connection tasks run on `runtimes` if given.
+    pub fn at(transport: Arc<dyn MeshTransport>, runtimes: Option<Places>) -> Arc<Self> {
         let addresses = Mutex::default();
         let members = Mutex::default();
         let callers = Mutex::default();
-        Arc::new(Self { transport, addresses, members, callers, places })
+        Arc::new(Self { transport, addresses, members, callers, places: runtimes })
     }
 
-    /// Where the tasks of a connection for `channel` run.
+    /// Returns the runtime on which the tasks of a connection for `channel` run.
     fn place(&self, channel: Channel) -> Handle {
         match &self.places {
-            Some(places) if channel == Channel::Control => places.urgent.clone(),
-            Some(places) => places.others.clone(),
+            Some(runtimes) if channel == Channel::Control => runtimes.urgent.clone(),
+            Some(runtimes) => runtimes.others.clone(),
             None => Handle::current(),
         }
     }
 
-    /// Takes the masters' addresses from a master list. Links to masters that moved or left are
-    /// dropped, and opened anew if need be.
+    /// Updates the peers' addresses from `master_list`. Connections to masters that moved or left
+    /// are dropped, and are reopened on demand.
     pub fn learn(&self, master_list: &MasterList) {
-        let fresh: BTreeMap<_, _> = master_list
+        let new_addresses: BTreeMap<_, _> = master_list
             .masters
             .iter()
             .map(|master| (master.id, master.endpoints.mesh.clone()))
             .collect();
         let mut addresses = self.addresses.lock();
         let mut callers = self.callers.lock();
-        callers.retain(|(id, _), _| fresh.get(id) == addresses.get(id));
-        let before = std::mem::replace(&mut *addresses, fresh);
+        callers.retain(|(id, _), _| new_addresses.get(id) == addresses.get(id));
+        let old_addresses = std::mem::replace(&mut *addresses, new_addresses);
 
-        // A master that left the master list may stay in the group for a moment, and its share of
-        // the CA's key is needed.
-        let gone = before.into_iter().filter(|(id, _)| !addresses.contains_key(id));
-        self.members.lock().extend(gone);
+        // Keep the addresses of removed masters as a fallback. Such a master may stay in the Raft
+        // group for a moment, and its share of the CA's key is still needed.
+        let removed = old_addresses.into_iter().filter(|(id, _)| !addresses.contains_key(id));
+        self.members.lock().extend(removed);
     }
 
-    /// Takes a member's address from the group's log. The master list's address, where there is
-    /// one, goes first.
+    /// Records the address of `master` from a Raft membership entry. An address in the master list
+    /// takes precedence.
     pub fn learn_member(&self, master: MasterId, address: Address) {
         self.members.lock().insert(master, address);
     }
 
-    /// The masters of the master list. A member of the group may be missing here, and is reached
-    /// all the same.
+    /// Returns the ids of the masters in the master list. A member of the Raft group may be missing
+    /// from the result and still be reachable.
     pub fn listed(&self) -> BTreeSet<MasterId> {
         self.addresses.lock().keys().copied().collect()
     }
 
-    /// Opens a link of its own, for a stream.
+    /// Opens a dedicated connection to master `to` for `channel`, such as for a replication stream.
+    ///
+    /// Fails with `UnknownMaster` if the master has no known address, and with `Unreachable` if
+    /// connecting fails or exceeds `timeout`.
     pub async fn open(
         &self,
         to: MasterId,
         channel: Channel,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Link, MeshError> {
         let address = self.address(to)?;
         let unreachable = |cause: String| MeshError::Unreachable { to, cause };
@@ -169,22 +188,25 @@ impl Mesh {
             Ok::<_, TransportError>(link)
         };
 
-        match tokio::time::timeout(within, dial).await {
+        match tokio::time::timeout(timeout, dial).await {
             Ok(Ok(link)) => Ok(link),
             Ok(Err(error)) => Err(unreachable(error.to_string())),
-            Err(_) => {
-                Err(unreachable(format!("{address} did not accept a connection within {within:?}")))
-            }
+            Err(_) => Err(unreachable(format!(
+                "{address} did not accept a connection within {timeout:?}"
+            ))),
         }
     }
 
-    /// Asks `to` and waits for its reply, at most `within`.
+    /// Sends `request` to master `to` and waits at most `timeout` for the response. Does not retry.
+    ///
+    /// Fails with `UnknownMaster` or `Unreachable` if the request was not sent, and with
+    /// `Unanswered` if it was sent but its outcome is unknown.
     pub async fn ask(
         self: &Arc<Self>,
         to: MasterId,
         channel: Channel,
         request: &Request,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Response, MeshError> {
         let caller = {
             self.address(to)?;
@@ -193,9 +215,10 @@ impl Mesh {
                 callers.entry((to, channel)).or_insert_with(|| Arc::new(Caller::new(to, channel))),
             )
         };
-        caller.ask(self, request, within).await
+        caller.ask(self, request, timeout).await
     }
 
+    /// Returns the address of master `to`, preferring the master list to Raft's membership.
     fn address(&self, to: MasterId) -> Result<Address, MeshError> {
         let addresses = self.addresses.lock();
         let members = self.members.lock();

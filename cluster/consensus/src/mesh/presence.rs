@@ -1,52 +1,56 @@
-//! What masters tell each other about the minions that are attached to them.
+//! The presence messages, with which each master reports its connected minions to the other
+//! masters.
 
 use saltern_wire::agent::AgentReport;
 use saltern_wire::{LogicalTime, MinionId, Ordinal};
 use serde::{Deserialize, Serialize};
 
-/// One attached minion, as its master tells the others.
+/// A minion that is connected to a master, as that master reports it to its peers. Only minions
+/// with accepted keys are reported.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seat {
-    /// Who.
+    /// The minion's id.
     pub minion: MinionId,
-    /// Its number: only accepted minions have a seat.
+    /// The dense number that the minion was given when its key was accepted.
     pub ordinal: Ordinal,
-    /// Since when, in the truth's time.
+    /// The logical time at which the minion connected.
     pub since: LogicalTime,
-    /// Its program version.
+    /// The minion's software version.
     pub version: String,
-    /// The shortest of its last few round trips to that master, in microseconds, once it has
-    /// measured one.
+    /// The shortest of the minion's recent round trips to the master, in microseconds, or `None` if
+    /// it has not measured one yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round_trip_us: Option<u64>,
-    /// What its agent says of itself.
+    /// The status that the minion's agent reports about itself.
     #[serde(default, skip_serializing_if = "AgentReport::is_empty")]
     pub agent: AgentReport,
 }
 
-/// A minion that is no longer attached.
+/// A minion that has disconnected from a master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Departure {
-    /// Who.
+    /// The minion's id.
     pub minion: MinionId,
-    /// Since when, in the truth's time.
+    /// The logical time at which the minion disconnected.
     pub at: LogicalTime,
 }
 
-/// What one master tells another about its sessions.
+/// One master's report to another about the minions that are connected to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PresenceUpdate {
-    /// Drawn at the sender's start: sequences of two boots are never compared.
+    /// A random number that the sender chose when it started. Sequence numbers are comparable only
+    /// within the same boot.
     pub boot: u64,
-    /// Rises by one with each message of a boot to one receiver.
+    /// A counter that increases by one with each update to the same receiver during one boot.
     pub sequence: u64,
-    /// Whether `attached` is everything there is; otherwise it amends what was told before.
+    /// Whether `attached` is the complete list. Otherwise this update is a delta to the earlier
+    /// ones.
     pub whole: bool,
-    /// Who is attached.
+    /// The minions that are connected to the sender.
     pub attached: Vec<Seat>,
-    /// Who left.
+    /// The minions that have disconnected from the sender.
     pub departed: Vec<Departure>,
-    /// How many minions the sender could take on.
+    /// The sender's capacity for accepting more minion connections.
     #[serde(default)]
     pub room: AttachRoom,
     /// Why the sender's kernel refuses the configured `tcp_congestion`, if it does.
@@ -54,29 +58,29 @@ pub struct PresenceUpdate {
     pub congestion_refusal: Option<String>,
 }
 
-/// How many minions a master could take on, as it measures it.
+/// A master's own measurement of how fast it could accept new minion connections.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachRoom {
-    /// A second.
+    /// The number of minions that the master could accept per second.
     pub rate: u32,
-    /// At once.
+    /// The number of minions that the master could accept at once.
     pub burst: u32,
 }
 
-/// The receiver's answer to [`PresenceUpdate`].
+/// The receiver's response to a [`PresenceUpdate`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Heard {
-    /// Taken.
+    /// The update was applied.
     Taken,
-    /// Something in between was missed: send everything.
+    /// The receiver missed an earlier update, so the sender must send the complete list.
     Gap,
 }
 
-/// What became of the wish that a minion move.
+/// The outcome of requesting that a minion move to another master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Dispatch {
-    /// It was asked.
+    /// The request was passed on to the minion.
     Asked,
-    /// It is not attached here, or not accepted.
+    /// The minion is not connected to this master, or its key is not accepted.
     Absent,
 }

@@ -1,4 +1,5 @@
-//! Serves the links that other masters open.
+//! The server side of the mesh. It accepts connections from other masters, checks that they are
+//! still members, and passes their requests to a [`MeshService`].
 
 use crate::mesh::message::{Channel, Numbered, Request, Response};
 use crate::mesh::{MeshListener, MeshTransport};
@@ -12,75 +13,87 @@ use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-/// Questions of one connection that are served at the same time. Further ones wait on the wire.
+/// The maximum number of requests from one connection that are served concurrently. Further
+/// requests wait in the connection's buffers.
 const IN_FLIGHT_MAX: usize = 256;
 
-/// How often it is looked whether the other end of a link is still one of the cluster. Each
-/// question is held against that as well.
+/// The interval between checks that the peer of each open connection is still a member of the
+/// cluster. Membership is also checked for every request.
 const EXPELLED_EVERY: Duration = Duration::from_secs(1);
 
-/// Masters that are told at one time that they were removed; they ask again.
+/// The maximum number of removed masters that are being notified of their removal at a time. Any
+/// others are disconnected and will retry.
 const FAREWELLS_MAX: usize = 8;
 
-/// Longest wait for a turn of a question that names no deadline.
+/// The longest time that a peer's request may wait for a free slot. It also applies to requests
+/// without a deadline.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Why something of another master was refused.
+/// The reason why a connection or message from another master was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unfit {
-    /// It is neither in the master list nor in the group.
+    /// The peer is neither in the master list nor in the Raft group.
     Stranger,
-    /// It said what cannot be read.
+    /// The peer sent a message that cannot be decoded.
     Malformed,
 }
 
-/// Answers the other masters.
+/// The handler for requests and replication streams from other masters.
 #[async_trait::async_trait]
 pub trait MeshService: Send + Sync + 'static {
-    /// Whether links from `master` are served at all (it is in the master list).
+    /// Returns whether `master` is a member of the cluster, whose connections are served.
     fn admits(&self, master: MasterId) -> bool;
-    /// Whether a master that is not admitted (any more) may still ask to rejoin: its answer to an
-    /// earlier wish was lost.
+    /// Returns whether `master`, although no longer a member, may still send a rejoin request. This
+    /// lets it retry if the response to its earlier request was lost.
     fn hears_out(&self, master: MasterId) -> bool;
-    /// What a master that is not admitted is told instead of an answer: the master list that does
-    /// not name it. `None` if there is nothing to show.
+    /// Returns the response for a `master` that is not a member, which is a signed master list that
+    /// omits it. Returns `None` if there is no such list.
     fn expelled(&self, master: MasterId) -> Option<Response>;
-    /// Answers one question.
+    /// Handles one request from master `from` and returns the response.
     async fn answer(&self, from: MasterId, request: Request) -> Response;
-    /// Serves a replication stream to its end.
+    /// Serves a Raft replication stream from master `from` until the stream ends.
     async fn replicate(&self, from: MasterId, link: Link);
-    /// A question was dropped: it waited longer for its turn than its asker does for the answer.
+    /// Records that a request was dropped because it stayed queued for longer than its sender's
+    /// timeout.
     fn note_expired(&self);
-    /// A link or a message of `from` was refused: it is no member, or says what cannot be read.
-    fn note_refused(&self, from: MasterId, why: Unfit);
+    /// Records that a connection or message from master `from` was refused.
+    fn note_refused(&self, from: MasterId, reason: Unfit);
 }
 
-/// Listens on `bind` and serves until `stop`: appends and votes where this is called, everything
-/// else on the runtime `answer_on`, if there is one, so that no heartbeat waits behind it. An error
-/// means that the address cannot be used.
+/// Binds to `bind` and spawns a task on `tasks` that serves other masters until `stop` is
+/// cancelled.
+///
+/// Log replication, heartbeats and votes are served on the current runtime. Everything else runs on
+/// `work_runtime`, if given, so that it cannot delay a heartbeat.
+///
+/// Fails if the address cannot be bound.
 pub async fn serve(
     transport: &dyn MeshTransport,
     bind: &Address,
     service: Arc<dyn MeshService>,
-    answer_on: Option<Handle>,
+    work_runtime: Option<Handle>,
     tasks: &TaskTracker,
     stop: CancellationToken,
 ) -> Result<(), TransportError> {
     let listener = transport.listen(bind).await?;
-    tasks.spawn(accept_all(listener, service, answer_on, tasks.clone(), stop));
+    tasks.spawn(accept_all(listener, service, work_runtime, tasks.clone(), stop));
     Ok(())
 }
 
+/// Accepts connections from other masters and spawns a task for each, until `stop` is cancelled or
+/// the listener fails.
 async fn accept_all(
     mut listener: Box<dyn MeshListener>,
     service: Arc<dyn MeshService>,
-    answer_on: Option<Handle>,
+    work_runtime: Option<Handle>,
     tasks: TaskTracker,
     stop: CancellationToken,
 ) {
-    let farewells = Arc::new(Semaphore::new(FAREWELLS_MAX));
-    let look = Arc::new(Notify::new());
-    let _looks = AbortOnDropHandle::new(tasks.spawn(look_periodically(Arc::clone(&look))));
+    let removal_notice_slots = Arc::new(Semaphore::new(FAREWELLS_MAX));
+
+    // One shared timer wakes all connections to check that their peer is still a member.
+    let recheck = Arc::new(Notify::new());
+    let _timer = AbortOnDropHandle::new(tasks.spawn(look_periodically(Arc::clone(&recheck))));
 
     loop {
         let accepted = tokio::select! {
@@ -89,18 +102,22 @@ async fn accept_all(
         };
 
         match accepted {
+            // Serve a member until it disconnects or is removed from the cluster.
             Ok((from, link)) if service.admits(from) || service.hears_out(from) => {
                 let service = Arc::clone(&service);
-                let look = Arc::clone(&look);
+                let recheck = Arc::clone(&recheck);
                 let stop = stop.clone();
-                let elsewhere =
-                    answer_on.clone().map(|runtime| Elsewhere { runtime, tasks: tasks.clone() });
+                let offload =
+                    work_runtime.clone().map(|runtime| Elsewhere { runtime, tasks: tasks.clone() });
                 tasks.spawn(async move {
                     tokio::select! {
-                        () = serve_link(from, link, Arc::clone(&service), elsewhere) => {}
-                        () = expelled(from, &*service, &look) => {
+                        () = serve_link(from, link, Arc::clone(&service), offload) => {}
+                        () = expelled(from, &*service, &recheck) => {
                             service.note_refused(from, Unfit::Stranger);
-                            tracing::warn!(%from, "closed the link of a master that is no longer one of the cluster");
+                            tracing::warn!(
+                                %from,
+                                "closed the link of a master that is no longer one of the cluster"
+                            );
                         }
                         () = stop.cancelled() => {}
                     }
@@ -108,18 +125,23 @@ async fn accept_all(
             }
             Ok((from, link)) => {
                 service.note_refused(from, Unfit::Stranger);
-                tracing::warn!(%from, peer = link.peer, "refused a master that is not in the master list");
+                tracing::warn!(
+                    %from,
+                    peer = link.peer,
+                    "refused a master that is not in the master list"
+                );
 
-                if let (Ok(place), Some(word)) =
-                    (Arc::clone(&farewells).try_acquire_owned(), service.expelled(from))
+                // Send a removed master the proof of its removal, so that it can shut down.
+                if let (Ok(permit), Some(notice)) =
+                    (Arc::clone(&removal_notice_slots).try_acquire_owned(), service.expelled(from))
                 {
                     let stop = stop.clone();
                     tasks.spawn(async move {
                         tokio::select! {
-                            () = say_farewell(link, word) => {}
+                            () = say_farewell(link, notice) => {}
                             () = stop.cancelled() => {}
                         }
-                        drop(place);
+                        drop(permit);
                     });
                 }
             }
@@ -131,92 +153,110 @@ async fn accept_all(
     }
 }
 
-/// Answers the first question of a master that was removed by the proof that it was, so that it can
-/// end.
-async fn say_farewell(mut link: Link, word: Response) {
-    let answer = async {
+/// Responds to the first request of a removed master with `notice`, the proof of its removal, so
+/// that it can shut down. Replication streams get no response.
+async fn say_farewell(mut link: Link, notice: Response) {
+    let exchange = async {
         let hello = link.receiver.recv().await.ok()?;
         let channel = Channel::from_hello(&hello)?;
         if channel == Channel::Replicate {
             return None;
         }
 
-        let question = link.receiver.recv().await.ok()?;
-        let asked = saltern_wire::codec::decode_bounded::<Numbered<Request>>(
-            &question,
+        let message = link.receiver.recv().await.ok()?;
+        let request = saltern_wire::codec::decode_bounded::<Numbered<Request>>(
+            &message,
             PEER_MESSAGE_BYTES_MAX,
         )
         .ok()?;
-        let reply = Numbered { number: asked.number, deadline_ms: None, body: word };
+        let reply = Numbered { number: request.number, deadline_ms: None, body: notice };
         link.sender.send(saltern_wire::encode(&reply).into()).await.ok()?;
 
-        // The peer closes the link once it has read this; closing it first might cost the answer.
+        // Wait for the peer to close the connection. Closing it first might discard the response.
         link.receiver.recv().await.ok().map(drop)
     };
 
-    // Whether it hears is its own affair.
-    let _ = tokio::time::timeout(Duration::from_millis(HANDSHAKE_TIMEOUT_MS), answer).await;
+    // Delivery is best effort.
+    let _ = tokio::time::timeout(Duration::from_millis(HANDSHAKE_TIMEOUT_MS), exchange).await;
 }
 
-/// Another runtime than the group's, and the tasks whose end is waited for.
+/// A runtime other than Raft's for serving less urgent requests, with the tracker that awaits its
+/// tasks at shutdown.
 struct Elsewhere {
     runtime: Handle,
     tasks: TaskTracker,
 }
 
+/// Reads the first message of a connection from master `from`, and serves the channel that it
+/// announces until the connection closes.
+///
+/// Replication and control connections stay on the current runtime. The others move to `offload`,
+/// if given.
 async fn serve_link(
     from: MasterId,
     mut link: Link,
     service: Arc<dyn MeshService>,
-    elsewhere: Option<Elsewhere>,
+    offload: Option<Elsewhere>,
 ) {
-    let patience = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
-    let hello = tokio::time::timeout(patience, link.receiver.recv()).await;
+    let hello_timeout = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
+    let hello = tokio::time::timeout(hello_timeout, link.receiver.recv()).await;
     let Ok(Ok(hello)) = hello else { return };
+
     match Channel::from_hello(&hello) {
+        // A former member may only retry its rejoin, not replicate.
         Some(Channel::Replicate) if !service.admits(from) => {}
         Some(Channel::Replicate) => service.replicate(from, link).await,
         Some(channel @ (Channel::Control | Channel::Snapshot | Channel::Work | Channel::Bulk)) => {
-            let others = elsewhere.as_ref().map(|elsewhere| elsewhere.runtime.clone());
-            let answering = answer_all(from, link, Arc::clone(&service), others);
-            match elsewhere.filter(|_| channel != Channel::Control) {
+            let work_runtime = offload.as_ref().map(|offload| offload.runtime.clone());
+            let serving = answer_all(from, link, Arc::clone(&service), work_runtime);
+            match offload.filter(|_| channel != Channel::Control) {
                 Some(Elsewhere { runtime, tasks }) => {
-                    // It ends with its link, whichever way that goes.
-                    drop(AbortOnDropHandle::new(tasks.spawn_on(answering, &runtime)).await);
+                    // Abort the spawned task if this future is dropped, so that it never outlives
+                    // the connection.
+                    drop(AbortOnDropHandle::new(tasks.spawn_on(serving, &runtime)).await);
                 }
-                None => answering.await,
+                None => serving.await,
             }
         }
         None => {
-            tracing::warn!(%from, "a master speaks another version of the mesh; upgrade the older one")
+            tracing::warn!(
+                %from,
+                "a master speaks another version of the mesh; upgrade the older one"
+            );
         }
     }
 }
 
-/// One timer for all links.
-async fn look_periodically(look: Arc<Notify>) {
+/// Wakes the waiters on `recheck` every second, so that all connections share one timer for their
+/// membership checks.
+async fn look_periodically(recheck: Arc<Notify>) {
     loop {
         tokio::time::sleep(EXPELLED_EVERY).await;
-        look.notify_waiters();
+        recheck.notify_waiters();
     }
 }
 
-/// Waits until `from` may not speak to this master any more.
-async fn expelled(from: MasterId, service: &dyn MeshService, look: &Notify) {
+/// Waits until master `from` is no longer allowed to be connected. Checks each time that `recheck`
+/// is notified.
+async fn expelled(from: MasterId, service: &dyn MeshService, recheck: &Notify) {
     while service.admits(from) || service.hears_out(from) {
-        look.notified().await;
+        recheck.notified().await;
     }
 }
 
-/// Answers the questions of one connection, several at a time, until it closes.
-/// What is neither Raft's nor a probe is answered on the runtime `others`, if there is one.
+/// Serves the requests on one connection concurrently, until the connection closes, the peer is
+/// removed, or a request cannot be decoded.
+///
+/// Requests other than Raft messages and probes are handled on `work_runtime`, if given.
 async fn answer_all(
     from: MasterId,
     link: Link,
     service: Arc<dyn MeshService>,
-    others: Option<Handle>,
+    work_runtime: Option<Handle>,
 ) {
     let Link { mut sender, mut receiver, .. } = link;
+
+    // Handlers put their responses into a queue, which one future writes to the connection.
     let (replies, mut queue) = mpsc::channel::<bytes::Bytes>(IN_FLIGHT_MAX);
     let send = async move {
         while let Some(reply) = queue.recv().await {
@@ -228,18 +268,22 @@ async fn answer_all(
 
     let receive = async move {
         let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
-        let answers = TaskTracker::new();
+        let handlers = TaskTracker::new();
         while let Ok(message) = receiver.recv().await {
-            let asked = saltern_wire::codec::decode_bounded::<Numbered<Request>>(
+            let request = saltern_wire::codec::decode_bounded::<Numbered<Request>>(
                 &message,
                 PEER_MESSAGE_BYTES_MAX,
             );
 
-            let Numbered { number, deadline_ms, body } = match asked {
-                Ok(asked) => asked,
+            let Numbered { number, deadline_ms, body } = match request {
+                Ok(request) => request,
                 Err(error) => {
                     service.note_refused(from, Unfit::Malformed);
-                    tracing::warn!(%from, %error, "a master sent a question that cannot be read; closing the connection");
+                    tracing::warn!(
+                        %from,
+                        %error,
+                        "a master sent a question that cannot be read; closing the connection"
+                    );
                     return;
                 }
             };
@@ -248,20 +292,21 @@ async fn answer_all(
                 return;
             }
 
-            let within = Duration::from_millis(deadline_ms.unwrap_or(u64::MAX)).min(WAIT_MAX);
+            // Wait for a free slot, but no longer than the peer waits for the response.
+            let timeout = Duration::from_millis(deadline_ms.unwrap_or(u64::MAX)).min(WAIT_MAX);
             let permit =
-                match tokio::time::timeout(within, Arc::clone(&permits).acquire_owned()).await {
+                match tokio::time::timeout(timeout, Arc::clone(&permits).acquire_owned()).await {
                     Ok(Ok(permit)) => permit,
                     Ok(Err(_)) => return,
                     Err(_) => {
                         // The caller's deadline has passed and nothing was done, so the caller may
                         // report a definite failure.
                         service.note_expired();
-                        let late = Response::Failed(
+                        let expired = Response::Failed(
                             "the request was still queued when its deadline passed".into(),
                         );
-                        let late = Numbered { number, deadline_ms: None, body: late };
-                        let _ = replies.try_send(saltern_wire::encode(&late).into());
+                        let expired = Numbered { number, deadline_ms: None, body: expired };
+                        let _ = replies.try_send(saltern_wire::encode(&expired).into());
                         continue;
                     }
                 };
@@ -269,23 +314,20 @@ async fn answer_all(
             let service = Arc::clone(&service);
             let replies = replies.clone();
 
-            // A probe is there to tell how long a heartbeat takes.
-            let others =
-                others.as_ref().filter(|_| !matches!(body, Request::Raft(_) | Request::Probe));
+            // Probes stay on the same runtime as Raft messages, because they are meant to measure
+            // the latency of a heartbeat.
+            let is_urgent = matches!(body, Request::Raft(_) | Request::Probe);
 
-            let answer = async move {
+            let handle = async move {
                 let body: Response = service.answer(from, body).await;
-                let _ = replies
-                    .send(
-                        saltern_wire::encode(&Numbered { number, deadline_ms: None, body }).into(),
-                    )
-                    .await;
+                let response = Numbered { number, deadline_ms: None, body };
+                let _ = replies.send(saltern_wire::encode(&response).into()).await;
                 drop(permit);
             };
 
-            match others {
-                Some(others) => answers.spawn_on(answer, others),
-                None => answers.spawn(answer),
+            match &work_runtime {
+                Some(runtime) if !is_urgent => handlers.spawn_on(handle, runtime),
+                Some(_) | None => handlers.spawn(handle),
             };
         }
     };

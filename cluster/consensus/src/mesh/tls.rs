@@ -1,8 +1,9 @@
-//! The mesh over TCP and mutual TLS 1.3, in length-delimited messages.
+//! The production transport between masters: length-delimited messages over TCP with mutual TLS
+//! 1.3.
 //!
-//! Both sides show a certificate of the cluster CA, which names the master it was issued to; a
-//! dialler refuses an answer from any master but the one it meant. Certificates: [`crate::pki`]. A
-//! master with an `interface` of its own dials from it.
+//! Both sides present a certificate from the cluster's CA that names their master id (see
+//! [`crate::pki`]). The connecting side rejects any master other than the one that it intended to
+//! reach. A master with a configured `interface` connects from that address.
 
 use crate::admission::connections::{ConnectionLimiter, LimiterConfig};
 use crate::mesh::{MeshListener, MeshTransport};
@@ -24,36 +25,41 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, rustls};
 use tokio_util::codec::{FramedRead, FramedWrite, LengthDelimitedCodec};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Connections in their TLS handshake at one time. Masters are few, and theirs takes milliseconds.
+/// The maximum number of concurrent TLS handshakes on the port for masters. This is ample, since
+/// there are few masters and their handshakes take milliseconds.
 const HANDSHAKES_MAX: usize = 64;
 
-/// Connections of one address in their TLS handshake at one time: a master dials one per kind of
-/// traffic, and several masters of a test live at one address.
+/// The maximum number of concurrent TLS handshakes from one IP address. A master opens one
+/// connection for each kind of traffic, and in tests several masters share an address.
 const HANDSHAKES_PER_ADDRESS_MAX: usize = 32;
 
-/// How long written bytes may stay unacknowledged before the kernel gives the connection up.
+/// The time for which sent data may remain unacknowledged before the kernel closes the connection
+/// (`TCP_USER_TIMEOUT`).
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(10);
 
-/// TLS configurations of one master.
+/// The transport that connects this master to the others over mutual TLS.
 #[derive(Clone)]
 pub struct TlsMesh {
     client: Arc<rustls::ClientConfig>,
     server: Arc<rustls::ServerConfig>,
     identify: Identify,
     name_of: NameOf,
+    /// The local address to connect from, or `None` to let the system choose.
     source: Option<IpAddr>,
     congestion: Congestion,
 }
 
-/// Reads the master's number from the certificate that a peer proved to own.
+/// A function that extracts the master id from a peer's verified certificate.
 pub type Identify =
     Arc<dyn Fn(&rustls::pki_types::CertificateDer<'_>) -> Option<MasterId> + Send + Sync>;
 
-/// The name in a master's certificate.
+/// A function that returns the DNS name expected in a master's certificate.
 pub type NameOf = Arc<dyn Fn(MasterId) -> String + Send + Sync>;
 
 impl TlsMesh {
-    /// The links between this master and the others.
+    /// Creates the transport from this master's key and certificates.
+    ///
+    /// Fails if rustls rejects the key or a certificate.
     pub fn of(credentials: &Credentials) -> Result<Self, PkiError> {
         let cluster = credentials.cluster;
         Ok(Self::new(
@@ -64,7 +70,8 @@ impl TlsMesh {
         ))
     }
 
-    /// From configurations that demand a certificate of the cluster CA on both sides.
+    /// Creates the transport from TLS configurations, which must require a certificate from the
+    /// cluster's CA on both sides.
     pub fn new(
         client: Arc<rustls::ClientConfig>,
         server: Arc<rustls::ServerConfig>,
@@ -74,26 +81,28 @@ impl TlsMesh {
         Self { client, server, identify, name_of, source: None, congestion: Congestion::default() }
     }
 
-    /// Selects `congestion` on every connection, instead of the default.
+    /// Sets the TCP congestion control algorithm for all connections, instead of the default.
     pub fn with_congestion(mut self, congestion: Congestion) -> Self {
         self.congestion = congestion;
         self
     }
 
-    /// The same, dialling from `interface`: on a host with several addresses the others see the one
-    /// it was told to use. A wildcard leaves the choice to the system.
+    /// Makes outgoing connections originate from the address `interface`, so that peers see the
+    /// configured address of a host that has several. A wildcard address leaves the choice to the
+    /// system.
     pub fn from_interface(mut self, interface: IpAddr) -> Self {
         self.source = (!interface.is_unspecified()).then_some(interface);
         self
     }
 
-    /// Connects from the source address to the first address of that family which answers.
+    /// Opens a TCP connection to `address`. If a source address is configured, binds to it and
+    /// tries each resolved address of the same IP family in turn.
     async fn connect(&self, address: &Address) -> std::io::Result<TcpStream> {
         let Some(source) = self.source else {
             return TcpStream::connect((address.host(), address.port())).await;
         };
 
-        let mut failed = None;
+        let mut last_error = None;
         for to in tokio::net::lookup_host((address.host(), address.port())).await? {
             let socket = match (source, to) {
                 (IpAddr::V4(_), SocketAddr::V4(_)) => TcpSocket::new_v4()?,
@@ -106,13 +115,13 @@ impl TlsMesh {
             };
             match connected.await {
                 Ok(stream) => return Ok(stream),
-                Err(error) => failed = Some(error),
+                Err(error) => last_error = Some(error),
             }
         }
 
-        let none =
+        let no_matching_address =
             || std::io::Error::other(format!("{address} has no address that {source} can reach"));
-        Err(failed.unwrap_or_else(none))
+        Err(last_error.unwrap_or_else(no_matching_address))
     }
 }
 
@@ -123,12 +132,14 @@ impl MeshTransport for TlsMesh {
         let closed = |cause: String| TransportError::Closed { peer: peer.clone(), cause };
         let stream = self.connect(address).await.map_err(|error| closed(error.to_string()))?;
         tune(&stream, &self.congestion).map_err(|error| closed(error.to_string()))?;
-        let name =
+
+        let server_name =
             rustls::pki_types::ServerName::try_from((self.name_of)(master)).map_err(|error| {
                 TransportError::Protocol { peer: peer.clone(), cause: error.to_string() }
             })?;
         let tls = TlsConnector::from(Arc::clone(&self.client));
-        let stream = tls.connect(name, stream).await.map_err(|error| closed(error.to_string()))?;
+        let stream =
+            tls.connect(server_name, stream).await.map_err(|error| closed(error.to_string()))?;
         Ok(framed(stream, peer))
     }
 
@@ -142,6 +153,8 @@ impl MeshTransport for TlsMesh {
     }
 }
 
+/// The receiving end of the connections whose TLS handshake has completed. Dropping it stops the
+/// accept task.
 struct TlsListener {
     accepted: mpsc::Receiver<(MasterId, Link)>,
     bind: Address,
@@ -159,7 +172,8 @@ impl MeshListener for TlsListener {
     }
 }
 
-/// Accepts connections and shakes hands with several at a time, until the listener is dropped.
+/// Accepts TCP connections and performs their TLS handshakes concurrently. Sends each authenticated
+/// connection to `accepted`. Runs until `stop` is cancelled.
 async fn handshake_all(
     listener: TcpListener,
     mesh: TlsMesh,
@@ -171,7 +185,7 @@ async fn handshake_all(
         per_address: HANDSHAKES_PER_ADDRESS_MAX,
     });
 
-    let failed = FailedHandshakes::default();
+    let failures = FailedHandshakes::default();
     loop {
         let connection = tokio::select! {
             connection = listener.accept() => connection,
@@ -181,42 +195,49 @@ async fn handshake_all(
         let (stream, from) = match connection {
             Ok(connection) => connection,
             Err(error) => {
-                // No file descriptors, most likely. They come back; spinning would not bring them.
-                tracing::warn!(%error, "cannot accept a connection from another master; trying again");
+                // The process is probably out of file descriptors. Pause instead of spinning
+                // until some are freed.
+                tracing::warn!(
+                    %error,
+                    "cannot accept a connection from another master; trying again"
+                );
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
         };
 
-        let Some(unproven) = limiter.enter(from.ip()) else { continue };
+        // Limit the number of unauthenticated connections. A handshake is abandoned if it times out
+        // or if a newer connection takes its slot.
+        let Some(slot) = limiter.enter(from.ip()) else { continue };
         let mesh = mesh.clone();
         let accepted = accepted.clone();
-        let failed = failed.clone();
+        let failures = failures.clone();
         tokio::spawn(async move {
-            let patience = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
-            let shaken = tokio::select! {
-                shaken = tokio::time::timeout(patience, handshake(&mesh, stream, from)) => shaken,
-                () = unproven.cut() => return,
+            let timeout = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
+            let result = tokio::select! {
+                result = tokio::time::timeout(timeout, handshake(&mesh, stream, from)) => result,
+                () = slot.cut() => return,
             };
-            drop(unproven);
+            drop(slot);
 
-            match shaken {
+            match result {
                 Ok(Ok(link)) => {
                     let _ = accepted.send(link).await;
                 }
-                Ok(Err(cause)) => failed.note(from, &cause),
-                Err(_) => failed.note(from, "it said nothing"),
+                Ok(Err(cause)) => failures.note(from, &cause),
+                Err(_) => failures.note(from, "it said nothing"),
             }
         });
     }
 }
 
-/// Handshakes that failed. Strangers decide how many there are, so the log hears of ever fewer of
-/// them: the first, the second, the fourth and so on.
+/// A counter of failed TLS handshakes. Anyone on the network can cause these, so only the 1st, 2nd,
+/// 4th, 8th and so on are logged.
 #[derive(Clone, Default)]
 struct FailedHandshakes(Arc<AtomicU64>);
 
 impl FailedHandshakes {
+    /// Counts a failed handshake, and logs it if the total is a power of two.
     fn note(&self, from: SocketAddr, cause: &str) {
         let so_far = self.0.fetch_add(1, Relaxed) + 1;
         if so_far.is_power_of_two() {
@@ -225,6 +246,8 @@ impl FailedHandshakes {
     }
 }
 
+/// Performs the server side of a TLS handshake. Returns the master id from the peer's certificate
+/// with the framed connection, or a description of the failure.
 async fn handshake(
     mesh: &TlsMesh,
     stream: TcpStream,
@@ -233,6 +256,7 @@ async fn handshake(
     tune(&stream, &mesh.congestion).map_err(|error| error.to_string())?;
     let tls = TlsAcceptor::from(Arc::clone(&mesh.server));
     let stream = tls.accept(stream).await.map_err(|error| error.to_string())?;
+
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let certificate = certificates.first().ok_or("it showed no certificate")?;
     let master =
@@ -240,7 +264,8 @@ async fn handshake(
     Ok((master, framed(stream, from.to_string())))
 }
 
-/// Small messages at once, and a dead peer noticed by the kernel as well.
+/// Sets the TCP options of a connection between masters. Small messages are sent without delay, and
+/// keepalives and a user timeout let the kernel detect a dead peer.
 fn tune(stream: &TcpStream, congestion: &Congestion) -> std::io::Result<()> {
     congestion.select(stream);
     stream.set_nodelay(true)?;
@@ -253,7 +278,8 @@ fn tune(stream: &TcpStream, congestion: &Congestion) -> std::io::Result<()> {
     socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))
 }
 
-/// Makes a link of messages from a stream of bytes.
+/// Wraps a byte stream in a link that carries length-delimited messages. `peer` names the other end
+/// in errors.
 pub fn framed<S>(stream: S, peer: String) -> Link
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,

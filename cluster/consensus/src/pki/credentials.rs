@@ -1,20 +1,20 @@
-//! A master's identity, and what it knows before it reaches a peer: the small files in its data
-//! directory.
+//! A master's credentials, which are the small files in its data directory that it needs before it
+//! can contact a peer.
 //!
 //! | file | holds |
 //! |---|---|
 //! | `identity.key` | the master's ed25519 secret key, 64 hexadecimal digits |
-//! | `state.secret` | the secret that seals secret values of the truth, 64 hexadecimal digits |
-//! | `state.secrets` | every state secret that this master was given ([`super::ring`]) |
-//! | `ca.shares` | this master's share of the CA's key ([`super::ring`]) |
+//! | `state.secret` | the secret that encrypts secrets in the tables, 64 hexadecimal digits |
+//! | `state.secrets` | every state secret that this master was given ([`super::keyring`]) |
+//! | `ca.shares` | this master's share of the CA's key ([`super::keyring`]) |
 //! | `ca.pem`, `tls.pem` | the X.509 certificates of the cluster CA and of this master |
-//! | `master.json` | everything public: cluster, id, name, endpoints, certificate, master list. Written last |
-//! | `directory.json` | the newest master list that this master has applied, for the day on which its tables cannot be read |
+//! | `master.json` | the public data: cluster, id, name, endpoints, certificate, master list |
+//! | `directory.json` | the newest applied master list, in case the tables become unreadable |
 //!
-//! **Invariant.** A directory without `master.json` belongs to no master: a process that is killed
-//! half way through writing leaves a directory that counts as empty. With it, every file is there
-//! and fits the others, or [`Credentials::load`] says which does not. Files have mode 0600 and the
-//! directory 0700, which is the business of [`Disk`].
+//! `master.json` is written last, and a directory without it counts as empty. So a process that is
+//! killed while writing leaves no partial master behind. If `master.json` exists, all other
+//! required files must exist and be consistent, or [`Credentials::load`] names the one that is not.
+//! [`Disk`] gives the files mode 0600 and the directory mode 0700.
 
 use super::ring::{Keyring, SHARES_FILE};
 use super::{PkiError, certificate_from_pem, certified_key, peer_master_id};
@@ -29,66 +29,68 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// Everything public about this master; the file whose presence makes the directory a master's.
+/// The name of the file with a master's public data. Its presence marks a data directory as
+/// initialized.
 pub const MASTER_FILE: &str = "master.json";
 const IDENTITY_FILE: &str = "identity.key";
 const SECRET_FILE: &str = "state.secret";
 const CA_FILE: &str = "ca.pem";
 const TLS_FILE: &str = "tls.pem";
 
-/// The newest master list that was applied. Not part of the credentials: without it the one in
-/// [`MASTER_FILE`] has to do.
+/// The name of the file with the newest master list that this master has applied. The file is
+/// optional. Without it, the list in [`MASTER_FILE`] is used.
 pub const MASTER_LIST_FILE: &str = "directory.json";
 
-/// Every file that [`Credentials::store`] writes, in its order.
+/// The names of the credential files that [`Credentials::store`] writes after the CA key shares, in
+/// the order of writing.
 pub const FILES: [&str; 5] = [IDENTITY_FILE, SECRET_FILE, CA_FILE, TLS_FILE, MASTER_FILE];
 
-/// Longest file that is read, in bytes: a master list of 32 masters written as JSON numbers stays
-/// below a fifth of it.
+/// The maximum size of a credential file that is read, in bytes. A list of 32 masters, with its
+/// bytes written as JSON numbers, needs less than a fifth of this.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// A master's identity, certificates and secrets.
 #[derive(Clone)]
 pub struct Credentials {
-    /// Which cluster.
+    /// The id of the master's cluster.
     pub cluster: ClusterId,
-    /// Its number in it.
+    /// The master's id within the cluster.
     pub master: MasterId,
-    /// Its name.
+    /// The master's name.
     pub name: String,
-    /// Where it is reached, as it was bootstrapped or joined.
+    /// The master's addresses at the time when it bootstrapped or joined the cluster.
     pub endpoints: Endpoints,
-    /// Region label.
+    /// The label of the master's region.
     pub region: String,
-    /// Zone label.
+    /// The label of the master's zone.
     pub zone: String,
-    /// Its ed25519 key: sessions, signed jobs, signed frames and TLS.
+    /// The master's ed25519 key, used for minion sessions, TLS, and signing jobs and frames.
     pub identity: Arc<Identity>,
-    /// Its certificate for sessions.
+    /// The certificate that the master presents in sessions with minions.
     pub certificate: Signed<Certificate>,
-    /// The cluster CA's key.
+    /// The public key of the cluster's CA.
     pub ca: PublicKey,
-    /// The CA's X.509 certificate, PEM.
+    /// The CA's X.509 certificate, as PEM.
     pub ca_certificate_pem: String,
-    /// The CA's X.509 certificate.
+    /// The CA's X.509 certificate, as DER.
     pub ca_certificate: CertificateDer<'static>,
-    /// Its own X.509 certificate, PEM.
+    /// The master's X.509 certificate, as PEM.
     pub tls_certificate_pem: String,
-    /// Its own X.509 certificate.
+    /// The master's X.509 certificate, as DER.
     pub tls_certificate: CertificateDer<'static>,
-    /// Seals secret values of the truth, as it was when the credentials were made or read. What is
-    /// in force now: `ring`.
+    /// The state secret, which encrypts secret values in the tables, as of the time when these
+    /// credentials were created or loaded. Use `ring` for the current secret.
     pub state_secret: Zeroizing<[u8; 32]>,
     /// Every state secret that this master holds.
     pub ring: Arc<Keyring>,
     /// This master's shares of the CA's key.
     pub shares: Arc<Keyring>,
-    /// The newest master list outside of the truth: as it was when this master was bootstrapped or
-    /// joined, or as it was kept since.
+    /// The newest master list that is stored outside the tables. This is the list from
+    /// bootstrapping or joining, unless a newer one has been saved since.
     pub master_list: Signed<MasterList>,
 }
 
-/// Why a data directory gives no credentials.
+/// An error from loading or storing the credentials in a master's data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// Neither `init` nor `join` has completed here.
@@ -103,9 +105,9 @@ pub enum CredentialsError {
     /// A file cannot be read or written.
     #[error("{source}")]
     Io {
-        /// Which file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// A file is missing, damaged, or belongs to another master.
@@ -114,14 +116,15 @@ pub enum CredentialsError {
          under a new id"
     )]
     Malformed {
-        /// Which file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         cause: String,
     },
 }
 
-/// The reasons why the saved list of masters cannot be used. A master starts without it.
+/// The reason why the master list saved in the data directory cannot be used. A master starts
+/// without that list in this case.
 #[derive(Debug, thiserror::Error)]
 pub enum KeptMasterListError {
     /// The file cannot be read.
@@ -158,10 +161,14 @@ struct MasterFile {
 const FORMAT: u32 = 1;
 
 impl Credentials {
-    /// Reads and checks a data directory.
+    /// Loads the credentials from the data directory `dir` and checks that they are consistent.
+    /// Uses the saved master list if it is valid and newer than the one in [`MASTER_FILE`].
+    ///
+    /// Fails with `Absent` if the directory has not been initialized, with `Io` if a file cannot be
+    /// read, and with `Malformed` if a file is missing, damaged or inconsistent with the others.
     pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Self, CredentialsError> {
-        let text = |name: &str| read_text(disk, dir, name);
-        let Some(master_json) = text(MASTER_FILE)? else {
+        let read = |name: &str| read_text(disk, dir, name);
+        let Some(master_json) = read(MASTER_FILE)? else {
             return Err(CredentialsError::Absent { dir: dir.into() });
         };
 
@@ -176,23 +183,24 @@ impl Credentials {
             return Err(malformed(dir, MASTER_FILE, cause));
         }
 
-        let required = |name: &str| {
-            text(name)?.ok_or_else(|| malformed(dir, name, "the file is missing".into()))
+        // Since the master file exists, the key and certificate files must exist too.
+        let read_required = |name: &str| {
+            read(name)?.ok_or_else(|| malformed(dir, name, "the file is missing".into()))
         };
         let identity = Identity::from_seed(*secret(
             dir,
             IDENTITY_FILE,
-            &Zeroizing::new(required(IDENTITY_FILE)?),
+            &Zeroizing::new(read_required(IDENTITY_FILE)?),
         )?);
-        let state_secret = secret(dir, SECRET_FILE, &Zeroizing::new(required(SECRET_FILE)?))?;
-        let ca_certificate_pem = required(CA_FILE)?;
-        let tls_certificate_pem = required(TLS_FILE)?;
-        let pem = |name: &str, text: &str| {
-            certificate_from_pem(name, text)
+        let state_secret = secret(dir, SECRET_FILE, &Zeroizing::new(read_required(SECRET_FILE)?))?;
+        let ca_certificate_pem = read_required(CA_FILE)?;
+        let tls_certificate_pem = read_required(TLS_FILE)?;
+        let parse_pem = |name: &str, pem: &str| {
+            certificate_from_pem(name, pem)
                 .map_err(|error: PkiError| malformed(dir, name, error.to_string()))
         };
 
-        let unread = |(path, cause)| CredentialsError::Malformed { path, cause };
+        let keyring_error = |(path, cause)| CredentialsError::Malformed { path, cause };
         let mut credentials = Self {
             cluster: file.cluster,
             master: file.master,
@@ -203,19 +211,21 @@ impl Credentials {
             identity: Arc::new(identity),
             certificate: file.certificate,
             ca: file.ca,
-            ca_certificate: pem(CA_FILE, &ca_certificate_pem)?,
+            ca_certificate: parse_pem(CA_FILE, &ca_certificate_pem)?,
             ca_certificate_pem,
-            tls_certificate: pem(TLS_FILE, &tls_certificate_pem)?,
+            tls_certificate: parse_pem(TLS_FILE, &tls_certificate_pem)?,
             tls_certificate_pem,
-            ring: Keyring::load(&state_secret, disk, dir).map_err(unread)?,
-            shares: Keyring::load_shares(disk, dir).map_err(unread)?,
+            ring: Keyring::load(&state_secret, disk, dir).map_err(keyring_error)?,
+            shares: Keyring::load_shares(disk, dir).map_err(keyring_error)?,
             state_secret,
             master_list: file.master_list,
         };
 
         credentials.check().map_err(|(name, cause)| malformed(dir, name, cause))?;
+
+        // Prefer a newer saved master list. A damaged one does not prevent the start.
         match credentials.kept_master_list(disk, dir) {
-            Ok(kept) => credentials.master_list = kept.unwrap_or(credentials.master_list),
+            Ok(saved) => credentials.master_list = saved.unwrap_or(credentials.master_list),
             Err(error) => {
                 tracing::warn!(cause = error.to_string(), "the saved master list is ignored")
             }
@@ -224,7 +234,10 @@ impl Credentials {
         Ok(credentials)
     }
 
-    /// Keeps `master_list` beside the credentials, durably. The caller has verified it.
+    /// Saves `master_list` in the data directory `dir` and syncs it. The caller must have verified
+    /// its signature.
+    ///
+    /// Fails if the file cannot be written.
     pub fn keep_master_list(
         disk: &dyn Disk,
         dir: &Path,
@@ -234,9 +247,10 @@ impl Credentials {
         disk.replace(&dir.join(MASTER_LIST_FILE), format!("{text}\n").as_bytes())
     }
 
-    /// Returns the saved list of masters, if there is one and it is newer than the one in use.
+    /// Returns the master list saved in `dir`, or `None` if there is none or it is not newer than
+    /// the list in these credentials.
     ///
-    /// Fails if the file cannot be read or parsed, or if its signature is not valid.
+    /// Fails if the file cannot be read or parsed, or if a list's signature is not valid.
     pub fn kept_master_list(
         &self,
         disk: &dyn Disk,
@@ -250,14 +264,16 @@ impl Credentials {
             path: dir.join(MASTER_LIST_FILE),
             cause: error.to_string(),
         };
-        let kept: Signed<MasterList> =
+        let saved: Signed<MasterList> =
             serde_json::from_str(&text).map_err(|error| invalid(&error))?;
-        let listed = kept.verify(&self.ca).map_err(|error| invalid(&error))?.into_inner();
-        let held = self.master_list.verify(&self.ca).map_err(|error| invalid(&error))?;
-        Ok(Some(kept).filter(|_| listed.replaces(&held)))
+        let saved_list = saved.verify(&self.ca).map_err(|error| invalid(&error))?.into_inner();
+        let current_list = self.master_list.verify(&self.ca).map_err(|error| invalid(&error))?;
+        Ok(saved_list.replaces(&current_list).then_some(saved))
     }
 
-    /// Writes the data directory, [`MASTER_FILE`] last. On an error nothing of it stays behind.
+    /// Writes the credentials to the data directory `dir`, with [`MASTER_FILE`] last.
+    ///
+    /// Fails if a file cannot be written. The files that were already written are then removed.
     pub fn store(&self, disk: &dyn Disk, dir: &Path) -> Result<(), CredentialsError> {
         let file = MasterFile {
             format: FORMAT,
@@ -272,7 +288,8 @@ impl Credentials {
             master_list: self.master_list.clone(),
         };
 
-        let public = serde_json::to_string_pretty(&file)
+        // Encode the content of each file, in the order of `FILES`.
+        let master_json = serde_json::to_string_pretty(&file)
             .map_err(|error| malformed(dir, MASTER_FILE, error.to_string()))?;
         let identity = Zeroizing::new(hex::encode(self.identity.seed().as_slice()));
         let state_secret = Zeroizing::new(hex::encode(self.state_secret.as_slice()));
@@ -281,16 +298,17 @@ impl Credentials {
             state_secret.as_str(),
             self.ca_certificate_pem.as_str(),
             self.tls_certificate_pem.as_str(),
-            public.as_str(),
+            master_json.as_str(),
         ];
 
+        // Write the CA key shares first, and then the other files, stopping at the first error.
         let write = |name: &&'static str, content: &str| {
             let path = dir.join(name);
             let written = disk.replace(&path, format!("{}\n", content.trim_end()).as_bytes());
             written.map_err(|source| CredentialsError::Io { path, source })
         };
-        let shares = self.shares.store(disk, dir);
-        let stored = shares
+        let shares_stored = self.shares.store(disk, dir);
+        let stored = shares_stored
             .map_err(|source| CredentialsError::Io { path: dir.join(SHARES_FILE), source })
             .and_then(|()| {
                 FILES.iter().zip(contents).try_for_each(|(name, content)| write(name, content))
@@ -298,8 +316,8 @@ impl Credentials {
 
         if stored.is_err() {
             for written in FILES.iter().chain([&SHARES_FILE]) {
-                // The first error is the one to report; a file that cannot be removed has no marker
-                // beside it.
+                // Ignore errors from the clean-up. A leftover file is harmless without the master
+                // file, which marks the directory as initialized.
                 let _ = disk.remove(&dir.join(written));
             }
         }
@@ -307,24 +325,28 @@ impl Credentials {
         stored
     }
 
-    /// Where secrets that this master is given are kept from now on.
+    /// Makes both keyrings save to the directory `dir` any state secrets and CA key shares that
+    /// this master receives from now on.
     pub fn keep_in(&self, disk: &Arc<dyn Disk>, dir: &Path) {
         self.ring.keep_in(Arc::clone(disk), dir);
         self.shares.keep_in(Arc::clone(disk), dir);
     }
 
-    /// What minions and joiners pin.
+    /// Returns the fingerprint of the CA's public key, which minions and joining masters pin.
     pub fn ca_fingerprint(&self) -> Fingerprint {
         self.ca.fingerprint()
     }
 
-    /// Whether the parts belong together; names the file that does not.
+    /// Checks that the master's key, its certificates and the master list all belong to this master
+    /// and its CA.
+    ///
+    /// Fails with the name of the inconsistent file and a description of the problem.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
-        let own = self.identity.public_key();
+        let own_key = self.identity.public_key();
         let certificate =
             self.certificate.verify(&self.ca).map_err(|error| (MASTER_FILE, error.to_string()))?;
         if (certificate.cluster, certificate.master, certificate.public_key)
-            != (self.cluster, self.master, own)
+            != (self.cluster, self.master, own_key)
         {
             return Err((
                 IDENTITY_FILE,
@@ -335,10 +357,12 @@ impl Credentials {
         self.master_list
             .verify(&self.ca)
             .map_err(|error| (MASTER_FILE, format!("the master list: {error}")))?;
+
+        // The X.509 certificates must be for the same CA, key and master.
         if certified_key(&self.ca_certificate) != Some(self.ca) {
             return Err((CA_FILE, "it is not the certificate of the CA in master.json".into()));
         }
-        if certified_key(&self.tls_certificate) != Some(own) {
+        if certified_key(&self.tls_certificate) != Some(own_key) {
             return Err((TLS_FILE, "it is not a certificate of the key in identity.key".into()));
         }
 
@@ -359,13 +383,18 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// Writes a secret key that no certificate goes with yet.
+/// Saves the private key of `identity` at `path`. This is for a key that has no certificate yet.
+///
+/// Fails if the file cannot be written.
 pub fn keep_identity(disk: &dyn Disk, path: &Path, identity: &Identity) -> std::io::Result<()> {
     let text = Zeroizing::new(format!("{}\n", hex::encode(identity.seed().as_slice())));
     disk.replace(path, text.as_bytes())
 }
 
-/// Reads what [`keep_identity`] wrote; `None` if there is nothing.
+/// Loads the private key that [`save_identity`] wrote to the file `name` in `dir`. Returns `None`
+/// if there is no such file.
+///
+/// Fails if the file cannot be read or does not hold a key.
 pub fn kept_identity(
     disk: &dyn Disk,
     dir: &Path,
@@ -375,6 +404,7 @@ pub fn kept_identity(
     Ok(Some(Identity::from_seed(*secret(dir, name, &Zeroizing::new(text))?)))
 }
 
+/// Reads the file `name` in `dir` as UTF-8. Returns `None` if it does not exist.
 fn read_text(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Option<String>, CredentialsError> {
     let path = dir.join(name);
     match disk.read(&path, FILE_BYTES_MAX) {
@@ -386,7 +416,8 @@ fn read_text(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Option<String>, 
     }
 }
 
-/// 32 bytes from 64 hexadecimal digits; the error never repeats them.
+/// Parses a 32-byte secret from 64 hexadecimal digits. The error names the file `name` in `dir`,
+/// but never includes its content.
 fn secret(dir: &Path, name: &str, text: &str) -> Result<Zeroizing<[u8; 32]>, CredentialsError> {
     let mut bytes = Zeroizing::new([0; 32]);
     hex::decode_to_slice(text.trim(), bytes.as_mut_slice())

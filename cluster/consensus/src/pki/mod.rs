@@ -1,21 +1,23 @@
-//! Who the masters are to each other and to operators: the cluster CA, X.509 certificates, TLS.
+//! The public key infrastructure with which masters prove their identity: the cluster's CA, X.509
+//! certificates and TLS configurations.
 //!
 //! ```text
-//!   the CA's key ──signs──▶ Signed<Certificate>   sessions with minions
-//!                ──signs──▶ Signed<Directory>     what minions obey
-//!                ──issues─▶ X.509 certificate     mesh (mutual TLS 1.3) and API (HTTPS)
+//!   the CA's key ──signs──▶ Signed<Certificate>   for sessions with minions
+//!                ──signs──▶ Signed<MasterList>    the masters that minions trust
+//!                ──issues─▶ X.509 certificate     for the mesh (mutual TLS 1.3) and the API
 //! ```
 //!
-//! One ed25519 key per master serves both worlds: the X.509 certificate carries the same key as the
-//! signed one, and both are issued by the same CA key. No running master has that key: a majority
-//! signs with it ([`crate::ca`]). All of it is in the hands of [`Authority`], for a moment, while a
-//! cluster is bootstrapped, restored or recovered.
+//! Each master has one ed25519 key. Its session certificate and its X.509 certificate both contain
+//! that key, and the same CA key signs both. No running master has the CA key, so a majority signs
+//! together ([`crate::ca`]). [`Authority`] holds the complete CA key only briefly, while a cluster
+//! is bootstrapped, restored or recovered.
 //!
-//! **Validity.** Certificates name no end (RFC 5280, section 4.1.2.5) and a beginning long past,
-//! and [`tls`] checks them at a fixed instant: no clock decides whether two masters may speak. A
-//! master is withdrawn by a master list without it, never by waiting.
+//! Certificates start in the distant past and never expire (RFC 5280, section 4.1.2.5), and [`tls`]
+//! validates them at a fixed instant. A wrong clock therefore cannot keep two masters from
+//! connecting. A master is revoked by publishing a master list that omits it.
 //!
-//! **It refuses** rustls' process-wide default provider: *ring* is named in every configuration.
+//! Every TLS configuration names *ring* as its crypto provider. The process-wide default provider
+//! of rustls is never used.
 
 pub mod credentials;
 pub mod page;
@@ -39,40 +41,41 @@ use saltern_wire::master::{Certificate, Endpoints, MasterList};
 use saltern_wire::{ClusterId, MasterId};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-/// An ed25519 PKCS#8 version 1 document up to its 32 secret bytes (RFC 8410, section 7).
+/// The bytes of an ed25519 PKCS#8 version 1 document that precede its 32 secret bytes (RFC 8410,
+/// section 7).
 const PKCS8_ED25519_PREFIX: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
 
-/// Why a certificate was not made or not understood.
+/// An error from issuing or parsing a certificate, or from setting up TLS.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
-    /// The X.509 library refused.
+    /// The X.509 library could not create a certificate.
     #[error("cannot make the certificate of {subject}: {cause}")]
     Issue {
-        /// For whom it was to be.
+        /// The subject that the certificate was for.
         subject: String,
-        /// What the library said.
+        /// The library's error message.
         cause: String,
     },
-    /// A text is not a PEM certificate.
+    /// A text is not a valid PEM certificate.
     #[error("{what} is not a PEM certificate: {cause}")]
     Pem {
-        /// Where it came from.
+        /// The origin of the text, such as a file name.
         what: String,
-        /// What the parser found.
+        /// The parser's error message.
         cause: String,
     },
-    /// rustls refused a certificate, key or setting.
+    /// The TLS library rejected a certificate, key or setting.
     #[error("cannot set up TLS: {0}")]
     Tls(#[from] rustls::Error),
-    /// rustls refused to make a verifier.
+    /// The TLS library could not build a certificate verifier.
     #[error("cannot set up TLS verification: {0}")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
 }
 
-/// The cluster CA with all of its secret key, while a cluster is bootstrapped, restored or
-/// recovered.
+/// The cluster's CA with its complete private key. It exists only while a cluster is bootstrapped,
+/// restored or recovered.
 #[derive(Debug)]
 pub struct Authority {
     cluster: ClusterId,
@@ -80,22 +83,23 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// The CA of `cluster`.
+    /// Creates the CA of `cluster` from its complete private `key`.
     pub fn new(cluster: ClusterId, key: Share) -> Self {
         Self { cluster, key }
     }
 
-    /// The key, for its only holder or for the safe.
+    /// Returns the complete private key, for storing on a cluster's only master or in the root key
+    /// file.
     pub fn key(&self) -> &Share {
         &self.key
     }
 
-    /// The public half, which minions and masters pin.
+    /// Returns the CA's public key, which minions and masters pin.
     pub fn public_key(&self) -> PublicKey {
         self.key.public_key()
     }
 
-    /// The certificate that a master shows in sessions.
+    /// Issues the certificate that a master presents in its sessions with minions.
     pub fn certify(
         &self,
         master: MasterId,
@@ -112,7 +116,7 @@ impl Authority {
         })
     }
 
-    /// The master list as minions obey it.
+    /// Signs `master_list`, so that minions and masters trust it.
     pub fn sign_master_list(&self, master_list: &MasterList) -> Signed<MasterList> {
         self.sign(master_list)
     }
@@ -121,42 +125,51 @@ impl Authority {
         Signed::with(value, self.key.sign_alone(&Signed::message(value)))
     }
 
-    /// The CA's own X.509 certificate, PEM.
+    /// Returns the CA's self-signed X.509 certificate as PEM.
+    ///
+    /// Fails with `Issue` if the X.509 library cannot create it.
     pub fn certificate_pem(&self) -> Result<String, PkiError> {
         let sign = |message: &[u8]| self.key.sign_alone(message);
         let key = CaKey { public_key: self.public_key().0, sign: &sign };
         Ok(ca_parameters(self.cluster).self_signed(&key).map_err(refuse("the cluster CA"))?.pem())
     }
 
-    /// A master's X.509 certificate for mesh and API, PEM. Good for its [`tls_name`] and the hosts
-    /// of its endpoints.
+    /// Issues a master's X.509 certificate for the mesh and the API, as PEM. The certificate is
+    /// valid for the master's [`tls_name`] and for the hosts of its `endpoints`.
+    ///
+    /// Fails with `Issue` if the X.509 library cannot create it, for example because a host name is
+    /// invalid.
     pub fn tls_certificate_pem(
         &self,
         master: MasterId,
         public_key: &PublicKey,
         endpoints: &Endpoints,
     ) -> Result<String, PkiError> {
-        let bearer = Bearer { cluster: self.cluster, master, public_key, endpoints };
-        bearer.tls_certificate_pem(&self.public_key(), &|message| self.key.sign_alone(message))
+        let subject = Bearer { cluster: self.cluster, master, public_key, endpoints };
+        subject.tls_certificate_pem(&self.public_key(), &|message| self.key.sign_alone(message))
     }
 }
 
-/// Whom an X.509 certificate is for.
+/// The master for which an X.509 certificate is issued.
 #[derive(Debug, Clone, Copy)]
 pub struct Bearer<'a> {
-    /// Which cluster.
+    /// The master's cluster.
     pub cluster: ClusterId,
-    /// Which master.
+    /// The master's id.
     pub master: MasterId,
-    /// Its key.
+    /// The master's public key.
     pub public_key: &'a PublicKey,
-    /// Where it is reached.
+    /// The addresses at which the master is reached.
     pub endpoints: &'a Endpoints,
 }
 
 impl Bearer<'_> {
-    /// What the CA `ca` signs for it. Every master works out the same bytes.
+    /// Returns the to-be-signed bytes of this master's X.509 certificate, for the CA with public
+    /// key `ca`. The result is deterministic, so every signing master computes the same bytes.
+    ///
+    /// Fails with `Issue` if the X.509 library cannot create the certificate.
     pub fn tls_message(&self, ca: &PublicKey) -> Result<Vec<u8>, PkiError> {
+        // Build the certificate with a dummy signature, only to capture the bytes to be signed.
         let message = Mutex::new(Vec::new());
         self.tls_certificate_pem(ca, &|signed| {
             *message.lock() = signed.to_vec();
@@ -165,12 +178,16 @@ impl Bearer<'_> {
         Ok(message.into_inner())
     }
 
-    /// Its certificate, PEM, with the signature that `sign` gives for [`Bearer::tls_message`].
+    /// Builds this master's X.509 certificate as PEM. `sign` must return the CA's signature for the
+    /// bytes that it is given, which equal [`Self::tls_message`].
+    ///
+    /// Fails with `Issue` if the X.509 library cannot create the certificate.
     pub fn tls_certificate_pem(
         &self,
         ca: &PublicKey,
         sign: &SignWith<'_>,
     ) -> Result<String, PkiError> {
+        // The certificate covers the master's TLS name and each distinct host of its endpoints.
         let name = tls_name(self.cluster, self.master);
         let mut names = vec![name.clone()];
         let Endpoints { fanout, session, mesh, api } = self.endpoints;
@@ -180,6 +197,7 @@ impl Bearer<'_> {
             }
         }
 
+        // A master uses the same certificate as a TLS server and as a TLS client.
         let mut parameters = CertificateParams::new(names).map_err(refuse(&name))?;
         parameters.distinguished_name = common_name(&name);
         endless(&mut parameters);
@@ -190,6 +208,7 @@ impl Bearer<'_> {
             rcgen::ExtendedKeyUsagePurpose::ServerAuth,
             rcgen::ExtendedKeyUsagePurpose::ClientAuth,
         ];
+
         let issuer = Issuer::new(ca_parameters(self.cluster), CaKey { public_key: ca.0, sign });
         Ok(parameters
             .signed_by(&SubjectKey(self.public_key.0), &issuer)
@@ -198,11 +217,11 @@ impl Bearer<'_> {
     }
 }
 
-/// Gives a signature with the CA's key.
+/// A function that signs a message with the CA's key.
 type SignWith<'a> = dyn Fn(&[u8]) -> Signature + 'a;
 
-/// What the CA's certificate says. The same for every master, so that each can issue under the one
-/// certificate.
+/// Returns the parameters of the CA's X.509 certificate. They depend only on the cluster id, so
+/// every master issues certificates under the same issuer.
 fn ca_parameters(cluster: ClusterId) -> CertificateParams {
     let mut parameters = CertificateParams::default();
     parameters.distinguished_name = common_name(&format!("saltern cluster {cluster}"));
@@ -212,14 +231,16 @@ fn ca_parameters(cluster: ClusterId) -> CertificateParams {
     parameters
 }
 
-/// The DNS name that stands for a master inside TLS: it names one master of one cluster and is
-/// never looked up.
+/// Returns the DNS name that identifies `master` of `cluster` in TLS certificates. The name is
+/// never resolved.
 pub fn tls_name(cluster: ClusterId, master: MasterId) -> String {
     format!("master-{master}.{cluster}.saltern")
 }
 
-/// Which master of `cluster` a certificate speaks for. Says nothing about who issued it: call it on
-/// a peer's certificate after the handshake has verified the chain.
+/// Returns the id of the master of `cluster` that `certificate` names, or `None` if it names none.
+///
+/// This does not check the issuer. Call it only after the TLS handshake has verified the peer's
+/// chain.
 pub fn peer_master_id(cluster: ClusterId, certificate: &CertificateDer<'_>) -> Option<MasterId> {
     let suffix = format!(".{cluster}.saltern");
     dns_names(certificate).into_iter().find_map(|name| {
@@ -228,7 +249,8 @@ pub fn peer_master_id(cluster: ClusterId, certificate: &CertificateDer<'_>) -> O
     })
 }
 
-/// The ed25519 key in a certificate, if it holds one.
+/// Returns the public key in `certificate`, or `None` if it cannot be parsed or the key is not
+/// ed25519.
 pub fn certified_key(certificate: &CertificateDer<'_>) -> Option<PublicKey> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let spki = parsed.public_key();
@@ -238,13 +260,17 @@ pub fn certified_key(certificate: &CertificateDer<'_>) -> Option<PublicKey> {
     spki.subject_public_key.data.as_ref().try_into().ok().map(PublicKey)
 }
 
-/// Reads the first certificate of a PEM text; `what` names the text in the error.
+/// Parses the first certificate in `pem`.
+///
+/// Fails with `Pem` if there is no valid certificate. `what` names the origin of the text in that
+/// error.
 pub fn certificate_from_pem(what: &str, pem: &str) -> Result<CertificateDer<'static>, PkiError> {
     CertificateDer::from_pem_slice(pem.as_bytes())
         .map_err(|error| PkiError::Pem { what: what.into(), cause: error.to_string() })
 }
 
-/// DNS names in a certificate's subject alternative name.
+/// Returns the DNS names in the subject alternative name extension of `certificate`, or an empty
+/// list if they cannot be parsed.
 fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return Vec::new() };
     let Ok(Some(extension)) = parsed.subject_alternative_name() else { return Vec::new() };
@@ -254,7 +280,7 @@ fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     extension.value.general_names.iter().filter_map(dns).collect()
 }
 
-/// An identity's secret key in PKCS#8, as rustls and rcgen read it.
+/// Returns the private key of `identity` in PKCS#8, the format that rustls and rcgen read.
 fn pkcs8(identity: &Identity) -> PrivatePkcs8KeyDer<'static> {
     let mut der = PKCS8_ED25519_PREFIX.to_vec();
     der.extend_from_slice(identity.seed().as_slice());
@@ -267,19 +293,21 @@ fn common_name(name: &str) -> DistinguishedName {
     distinguished
 }
 
-/// From before any master existed until 9999-12-31, which RFC 5280 section 4.1.2.5 reads as "no
-/// end".
+/// Makes a certificate valid from the year 2000 until 9999-12-31, which RFC 5280, section 4.1.2.5,
+/// defines as never expiring.
 fn endless(parameters: &mut CertificateParams) {
     parameters.not_before = rcgen::date_time_ymd(2000, 1, 1);
     parameters.not_after = rcgen::date_time_ymd(9999, 12, 31);
 }
 
+/// Returns a function that converts an error of the X.509 library into a [`PkiError`] about the
+/// certificate of `subject`.
 fn refuse(subject: &str) -> impl FnOnce(rcgen::Error) -> PkiError {
     let subject = subject.to_owned();
     move |error| PkiError::Issue { subject, cause: error.to_string() }
 }
 
-/// The CA's key as rcgen wants it.
+/// An adapter that presents the CA's public key and a signing function to rcgen as a signing key.
 struct CaKey<'a> {
     public_key: [u8; 32],
     sign: &'a SignWith<'a>,
@@ -301,7 +329,7 @@ impl rcgen::SigningKey for CaKey<'_> {
     }
 }
 
-/// A joiner's public key as rcgen wants it.
+/// An adapter that presents a master's ed25519 public key to rcgen as the key to be certified.
 struct SubjectKey([u8; 32]);
 
 impl rcgen::PublicKeyData for SubjectKey {

@@ -1,12 +1,13 @@
-//! What a master shows to browsers: a certificate of its own, on a curve that they know.
+//! The TLS certificate that a master presents to web browsers.
 //!
-//! Everything of the cluster is signed with ed25519, which no browser takes from a server. So a
-//! client that does not offer it is shown another certificate: by default one that the master makes
-//! and signs for itself, which a browser warns of once and then remembers. An operator puts one
-//! that browsers believe into its place: key and chain in one file, [`PAGE_FILE`]. Nothing of the
-//! cluster stands on it; programs that pin the CA never see it.
+//! The cluster's own certificates use ed25519, which browsers do not accept from a server. A client
+//! that does not offer ed25519 therefore gets a separate certificate. By default it is self-signed,
+//! so a browser warns once and then remembers it. An operator can replace it with a trusted
+//! certificate by putting the key and chain into [`PAGE_FILE`]. An existing file is never
+//! overwritten, even if it is invalid.
 //!
-//! **It refuses** to replace a file that is there, whatever it holds.
+//! The cluster's security does not depend on this certificate, and programs that pin the CA never
+//! see it.
 
 use super::{PkiError, endless, refuse};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
@@ -20,50 +21,59 @@ use saltern_wire::io::Disk;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The private key and the certificates behind it, PEM, in the data directory.
+/// The name of the file in the data directory that holds the private key and certificate chain for
+/// browsers, as PEM.
 pub const PAGE_FILE: &str = "page.pem";
 
-/// Longest such file, in bytes: a chain of a few certificates.
+/// The maximum size of the file with the certificate for browsers, in bytes. It is enough for a
+/// chain of several certificates.
 const PAGE_BYTES_MAX: u64 = 64 * 1024;
 
-/// The key and the chain for browsers, made for `hosts` if there is none yet.
+/// Loads the key and certificate chain for browsers from the data directory `dir`. If the file does
+/// not exist, first creates it with a self-signed certificate for `hosts`.
+///
+/// Fails if the file cannot be read or written, lacks a key or certificate, or has a key that is
+/// unsupported or does not match the first certificate.
 pub fn certificate(
     disk: &dyn Disk,
     dir: &Path,
     hosts: &[String],
 ) -> Result<Arc<CertifiedKey>, PkiError> {
     let path = dir.join(PAGE_FILE);
-    let wrong = |cause: String| PkiError::Pem { what: path.display().to_string(), cause };
-    let held = disk.read(&path, PAGE_BYTES_MAX).map_err(|error| wrong(error.to_string()))?;
-    let pem = match held {
-        Some(bytes) => String::from_utf8(bytes).map_err(|error| wrong(error.to_string()))?,
+    let invalid = |cause: String| PkiError::Pem { what: path.display().to_string(), cause };
+    let stored = disk.read(&path, PAGE_BYTES_MAX).map_err(|error| invalid(error.to_string()))?;
+    let pem = match stored {
+        Some(bytes) => String::from_utf8(bytes).map_err(|error| invalid(error.to_string()))?,
         None => {
-            let made = make(hosts)?;
-            disk.replace(&path, made.as_bytes()).map_err(|error| wrong(error.to_string()))?;
-            made
+            let generated = make(hosts)?;
+            disk.replace(&path, generated.as_bytes())
+                .map_err(|error| invalid(error.to_string()))?;
+            generated
         }
     };
 
+    // The file must contain a private key and at least one certificate, in any order.
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes())
-        .map_err(|error| wrong(format!("no private key: {error}")))?;
+        .map_err(|error| invalid(format!("no private key: {error}")))?;
     let chain: Result<Vec<CertificateDer<'static>>, _> =
         CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    let chain = chain.map_err(|error| wrong(error.to_string()))?;
+    let chain = chain.map_err(|error| invalid(error.to_string()))?;
     if chain.is_empty() {
-        return Err(wrong(
+        return Err(invalid(
             "it holds no certificate: put it and those of its issuers behind the key".into(),
         ));
     }
 
-    let key = any_supported_type(&key).map_err(|error| wrong(error.to_string()))?;
-    let both = CertifiedKey::new(chain, key);
-    both.keys_match()
-        .map_err(|_| wrong("the first certificate is not one of the private key".into()))?;
-    Ok(Arc::new(both))
+    let key = any_supported_type(&key).map_err(|error| invalid(error.to_string()))?;
+    let certified_key = CertifiedKey::new(chain, key);
+    certified_key
+        .keys_match()
+        .map_err(|_| invalid("the first certificate is not one of the private key".into()))?;
+    Ok(Arc::new(certified_key))
 }
 
-/// A key that browsers know, and a certificate that it signs itself. The key proves no identity, so
-/// it is generated by the library that will use it.
+/// Generates a P-256 key and a self-signed certificate for `hosts`, and returns both as PEM. The
+/// key does not prove the master's identity, so the library's own random source is used.
 fn make(hosts: &[String]) -> Result<String, PkiError> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(refuse("the page"))?;
     let mut parameters = CertificateParams::new(hosts).map_err(refuse("the page"))?;
@@ -74,19 +84,19 @@ fn make(hosts: &[String]) -> Result<String, PkiError> {
     Ok(format!("{}{}", key.serialize_pem(), certificate.pem()))
 }
 
-/// Which certificate a client is shown.
+/// A resolver that chooses the API's server certificate by whether the client supports ed25519.
 #[derive(Debug)]
 pub(super) struct ByClient {
-    /// For clients that accept ed25519: the certificate from the cluster CA.
+    /// The certificate from the cluster's CA, for clients that accept ed25519.
     pub(super) cluster: Arc<CertifiedKey>,
-    /// For all other clients.
+    /// The certificate for all other clients, such as browsers.
     pub(super) page: Arc<CertifiedKey>,
 }
 
 impl ResolvesServerCert for ByClient {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let takes = hello.signature_schemes().contains(&SignatureScheme::ED25519);
-        Some(Arc::clone(if takes { &self.cluster } else { &self.page }))
+        let accepts_ed25519 = hello.signature_schemes().contains(&SignatureScheme::ED25519);
+        Some(Arc::clone(if accepts_ed25519 { &self.cluster } else { &self.page }))
     }
 }
 
@@ -99,33 +109,35 @@ mod tests {
     fn a_page_is_made_once_and_what_an_operator_puts_there_stays() {
         let home = tempfile::tempdir().expect("a directory");
         let hosts = ["m1.example.org".to_owned(), "127.0.0.1".to_owned()];
-        let made = certificate(&SystemDisk, home.path(), &hosts).expect("made");
+        let created = certificate(&SystemDisk, home.path(), &hosts).expect("made");
         let again = certificate(&SystemDisk, home.path(), &["other".to_owned()]).expect("held");
-        assert_eq!(made.cert, again.cert, "a browser that was told to believe it still does");
+        assert_eq!(created.cert, again.cert, "a browser that was told to believe it still does");
 
         let file = home.path().join(PAGE_FILE);
-        let whole = std::fs::read_to_string(&file).expect("written");
+        let pem = std::fs::read_to_string(&file).expect("written");
 
+        // Each kind of invalid file is reported by name and left unchanged.
         let (key, chain) =
-            whole.split_at(whole.find("-----BEGIN CERTIFICATE").expect("behind the key"));
+            pem.split_at(pem.find("-----BEGIN CERTIFICATE").expect("behind the key"));
         let other = make(&hosts).expect("made");
-        let (others_key, _) =
+        let (other_key, _) =
             other.split_at(other.find("-----BEGIN CERTIFICATE").expect("behind the key"));
-        for (text, words) in [
+        for (text, expected) in [
             ("", "no private key"),
             (key, "holds no certificate"),
             (chain, "no private key"),
-            (&format!("{others_key}{chain}"), "not one of the private key"),
+            (&format!("{other_key}{chain}"), "not one of the private key"),
         ] {
             std::fs::write(&file, text).expect("written");
-            let refused =
-                certificate(&SystemDisk, home.path(), &hosts).expect_err(words).to_string();
-            assert!(refused.contains(words) && refused.contains(PAGE_FILE), "{refused}");
+            let error =
+                certificate(&SystemDisk, home.path(), &hosts).expect_err(expected).to_string();
+            assert!(error.contains(expected) && error.contains(PAGE_FILE), "{error}");
             assert_eq!(std::fs::read_to_string(&file).expect("still there"), text);
         }
 
-        let certbots = format!("{chain}{key}");
-        std::fs::write(&file, certbots).expect("written");
+        // A file with the chain before the key is valid too.
+        let chain_first = format!("{chain}{key}");
+        std::fs::write(&file, chain_first).expect("written");
         certificate(&SystemDisk, home.path(), &hosts).expect("the order does not matter");
     }
 }

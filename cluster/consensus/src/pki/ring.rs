@@ -1,21 +1,25 @@
-//! The numbered secrets that a master holds: state secrets, and its shares of the CA's key. Those
-//! in force, those that may come into force, and, of state secrets, those that were.
+//! Keyrings, which store a master's numbered secrets. One keyring holds the state secrets, which
+//! encrypt secret values in the tables. Another holds the master's shares of the CA's key. Each
+//! contains the current secret and any that may soon replace it.
 //!
-//! The truth never names a secret. Which state secret is in force is what opens the truth's check
-//! of it, and nothing else says so: a master that was killed between keeping a secret and hearing
-//! that it is in force needs no other memory.
+//! The replicated state never contains a state secret. It contains a *check value*, a known text
+//! encrypted with the current secret. The current secret is simply the one that decrypts the check
+//! value. So a master that crashes between storing a new secret and learning that it took effect
+//! needs no other record.
 //!
 //! | file | holds |
 //! |---|---|
-//! | `state.secret` | the state secret in force, as this master last knew |
-//! | `state.secrets` | every one, a line each: its number, then 64 hexadecimal digits; the newest last |
-//! | `ca.shares` | in the same form: the share of the CA's key, and the one that is about to replace it |
+//! | `state.secret` | the current state secret, as far as this master last knew |
+//! | `state.secrets` | all state secrets, oldest first, one a line: number and 64 hex digits |
+//! | `ca.shares` | in the same format, the CA key share and any that is about to replace it |
 //!
-//! **Invariants.** A secret is on disk before any peer hears that this master holds it. The one in
-//! force is never dropped. Older state secrets are kept, bounded: what was sealed before (a backup)
-//! can be opened, and keeping them gives nothing to a thief who steals a disk that holds the
-//! newest. Older shares are not: a thief who steals disks on different days must not gather a
-//! majority.
+//! A secret is on disk before any peer is told that this master holds it, and the current secret is
+//! never dropped.
+//!
+//! A bounded number of older state secrets is retained, so that older data such as backups can be
+//! decrypted. They reveal nothing more to a thief whose stolen disk also holds the newest secret.
+//! Older CA key shares are erased, so that a thief who steals disks on different days cannot
+//! collect a majority.
 
 use parking_lot::Mutex;
 use saltern_store::view::CertificateAuthority;
@@ -28,26 +32,27 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use zeroize::Zeroizing;
 
-/// Every state secret that this master holds.
+/// The name of the file with all state secrets that this master holds.
 pub const RING_FILE: &str = "state.secrets";
 
-/// This master's shares of the CA's key.
+/// The name of the file with this master's shares of the CA's key.
 pub const SHARES_FILE: &str = "ca.shares";
 
-/// What the truth's check of the state secret is sealed as, and what it says.
+/// The encryption context and the known plaintext of the check value, which identifies the current
+/// state secret.
 const CHECK: (&str, &[u8]) = ("state secret in force", b"it is this one");
 
-/// The one in force.
+/// The name of the file with the current state secret.
 const SECRET_FILE: &str = "state.secret";
 
-/// Most secrets that are kept: those in force over several years, and what rotations that were cut
-/// short left behind.
+/// The maximum number of secrets in a keyring. This is enough for several years of rotations, plus
+/// leftovers from interrupted ones.
 const SECRETS_MAX: usize = 32;
 
-/// Longest ring file, in bytes.
+/// The maximum size of a keyring file, in bytes.
 const RING_BYTES_MAX: u64 = 16 * 1024;
 
-/// 32 secret bytes on their way between two masters. Never printed.
+/// A 32-byte secret in a message between masters. Its `Debug` output hides the bytes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Hidden(pub Zeroizing<[u8; 32]>);
 
@@ -74,36 +79,43 @@ impl<'de> Deserialize<'de> for Hidden {
     }
 }
 
-/// One secret and its number.
+/// A secret in a keyring, with its epoch (its sequence number).
 #[derive(Clone, PartialEq, Eq)]
 struct Kept {
     epoch: u64,
     secret: Zeroizing<[u8; 32]>,
 }
 
-/// The secrets of one master, of one sort.
+/// A master's numbered secrets of one kind, either state secrets or shares of the CA's key.
 pub struct Keyring {
+    /// The secrets, in the order in which they were added.
     kept: Mutex<Vec<Kept>>,
     file: &'static str,
+    /// The disk and directory to which changes are saved. Until this is set, changes stay in
+    /// memory.
     home: OnceLock<(Arc<dyn Disk>, PathBuf)>,
 }
 
-/// What `secret` opens, and no other one: stands in the truth while it is in force.
+/// Returns a check value for the state secret `secret`, which is a known text that only this secret
+/// decrypts. The replicated state stores the check value to identify the current secret without
+/// revealing it.
 pub fn check_of(secret: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
     check_carrying(secret, &[], entropy)
 }
 
-/// The same, with bytes for those who hold `secret`.
-pub(super) fn check_carrying(secret: &[u8; 32], carried: &[u8], entropy: &dyn Entropy) -> Vec<u8> {
-    Sealer::new(*secret).seal(CHECK.0, &Zeroizing::new([CHECK.1, carried].concat()), draw(entropy))
+/// Returns a check value that only the state secret `secret` decrypts, and that also carries an
+/// encrypted `payload` for holders of the secret.
+pub(super) fn check_carrying(secret: &[u8; 32], payload: &[u8], entropy: &dyn Entropy) -> Vec<u8> {
+    Sealer::new(*secret).seal(CHECK.0, &Zeroizing::new([CHECK.1, payload].concat()), draw(entropy))
 }
 
-/// Checks that `secret` is the one for which `check` was made.
+/// Returns whether the check value `check` was made for the state secret `secret`.
 pub fn opens(secret: &[u8; 32], check: &[u8]) -> bool {
     Sealer::new(*secret).open(CHECK.0, check).is_ok()
 }
 
-/// What [`check_carrying`] was given.
+/// Decrypts and returns the payload of a check value that [`make_check_with_payload`] created. The
+/// result is empty if `secret` does not match `check`.
 pub(super) fn carried_by(secret: &[u8; 32], check: &[u8]) -> Zeroizing<Vec<u8>> {
     let plain = Sealer::new(*secret).open(CHECK.0, check).unwrap_or_default();
     Zeroizing::new(plain.strip_prefix(CHECK.1).unwrap_or_default().to_vec())
@@ -116,12 +128,13 @@ impl fmt::Debug for Keyring {
 }
 
 impl Keyring {
-    /// Holds the secret that came with the credentials.
+    /// Creates a keyring of state secrets that holds `secret` as epoch 0.
     pub fn new(secret: &Zeroizing<[u8; 32]>) -> Arc<Self> {
         Self::of(vec![Kept { epoch: 0, secret: secret.clone() }], RING_FILE)
     }
 
-    /// Holds shares of the CA's key: one with its number, or none yet.
+    /// Creates a keyring of CA key shares. It holds the `first` share under its sharing number, if
+    /// one is given.
     pub fn of_shares(first: Option<(u64, &Share)>) -> Arc<Self> {
         let kept = first.map(|(epoch, share)| Kept { epoch, secret: share.to_bytes() });
         Self::of(kept.into_iter().collect(), SHARES_FILE)
@@ -131,154 +144,180 @@ impl Keyring {
         Arc::new(Self { kept: Mutex::new(kept), file, home: OnceLock::new() })
     }
 
-    /// Adds what `dir` holds besides.
+    /// Loads the keyring of state secrets from the data directory `dir`. Adds `secret`, the one
+    /// from the credentials, as epoch 0 if the file does not contain it.
+    ///
+    /// Fails with the file's path and a reason if the file cannot be read or parsed.
     pub fn load(
         secret: &Zeroizing<[u8; 32]>,
         disk: &dyn Disk,
         dir: &Path,
     ) -> Result<Arc<Self>, (PathBuf, String)> {
-        let mut kept = read(disk, &dir.join(RING_FILE))?;
-        if kept.iter().all(|held| held.secret != *secret) {
-            kept.insert(0, Kept { epoch: 0, secret: secret.clone() });
+        let mut entries = read(disk, &dir.join(RING_FILE))?;
+        if entries.iter().all(|entry| entry.secret != *secret) {
+            entries.insert(0, Kept { epoch: 0, secret: secret.clone() });
         }
-        Ok(Self::of(kept, RING_FILE))
+        Ok(Self::of(entries, RING_FILE))
     }
 
-    /// The shares of the CA's key that `dir` holds.
+    /// Loads the keyring of CA key shares from the data directory `dir`. The keyring is empty if
+    /// there is no file.
+    ///
+    /// Fails with the file's path and a reason if the file cannot be read or parsed.
     pub fn load_shares(disk: &dyn Disk, dir: &Path) -> Result<Arc<Self>, (PathBuf, String)> {
         Ok(Self::of(read(disk, &dir.join(SHARES_FILE))?, SHARES_FILE))
     }
 
-    /// Writes everything into a directory that is being made. What another master left there goes.
+    /// Writes the keyring into the new data directory `dir`, replacing any file that an earlier
+    /// master left there. An empty keyring removes the file.
+    ///
+    /// Fails if the file cannot be written or removed.
     pub fn store(&self, disk: &dyn Disk, dir: &Path) -> std::io::Result<()> {
-        let kept = self.kept.lock().clone();
+        let entries = self.kept.lock().clone();
         let path = dir.join(self.file);
-        if kept.is_empty() {
+        if entries.is_empty() {
             disk.remove(&path)
         } else {
-            disk.replace(&path, render(&kept).as_bytes())
+            disk.replace(&path, render(&entries).as_bytes())
         }
     }
 
-    /// Where secrets are kept from now on. Before, nothing is kept.
+    /// Makes the keyring save all future changes to the directory `dir`. Until this is called,
+    /// changes stay in memory.
     pub fn keep_in(&self, disk: Arc<dyn Disk>, dir: &Path) {
-        // A second home would be the same one: there is one directory a process.
+        // Ignore repeated calls. A process has only one data directory.
         let _ = self.home.set((disk, dir.into()));
     }
 
-    /// The state secret that is in force: the one that opens the truth's check. `None` if this
-    /// master does not hold it.
+    /// Returns the current state secret, which is the one that matches the check value in the
+    /// replicated `ca` record. Returns `None` if this master does not hold it.
     pub fn in_force(&self, ca: &CertificateAuthority) -> Option<Zeroizing<[u8; 32]>> {
         self.opening(&ca.secret_check)
     }
 
-    /// Returns the state secret for which `check` was made, if this master holds it.
+    /// Returns the state secret for which the check value `check` was made, or `None` if this
+    /// master does not hold it.
     pub fn opening(&self, check: &[u8]) -> Option<Zeroizing<[u8; 32]>> {
         self.kept
             .lock()
             .iter()
             .rev()
-            .find(|kept| opens(&kept.secret, check))
-            .map(|kept| kept.secret.clone())
+            .find(|entry| opens(&entry.secret, check))
+            .map(|entry| entry.secret.clone())
     }
 
-    /// The secret of this number, if this master holds it: what a rotation that was cut short drew,
-    /// or a share.
+    /// Returns the most recently added secret with the number `epoch`, such as a CA key share or
+    /// the state secret of an interrupted rotation. Returns `None` if there is none, and always for
+    /// epoch 0.
     pub fn candidate(&self, epoch: u64) -> Option<Zeroizing<[u8; 32]>> {
         self.kept
             .lock()
             .iter()
             .rev()
-            .find(|kept| kept.epoch == epoch && epoch > 0)
-            .map(|kept| kept.secret.clone())
+            .find(|entry| entry.epoch == epoch && epoch > 0)
+            .map(|entry| entry.secret.clone())
     }
 
-    /// The one with the highest number.
+    /// Returns the highest epoch in the keyring with its secret, or `None` if the keyring is empty.
     pub fn newest(&self) -> Option<(u64, Zeroizing<[u8; 32]>)> {
         self.kept
             .lock()
             .iter()
-            .max_by_key(|kept| kept.epoch)
-            .map(|kept| (kept.epoch, kept.secret.clone()))
+            .max_by_key(|entry| entry.epoch)
+            .map(|entry| (entry.epoch, entry.secret.clone()))
     }
 
-    /// Keeps a secret, durably before this returns; harmless to repeat. Blocks for a sync of the
-    /// disk.
+    /// Adds `secret` under the number `epoch`, and blocks until it is synced to disk. Adding the
+    /// same secret again does nothing.
+    ///
+    /// Fails if the file cannot be written. The keyring is then unchanged.
     pub fn keep(&self, epoch: u64, secret: &Zeroizing<[u8; 32]>) -> std::io::Result<()> {
         self.keep_instead(epoch, secret, None)
     }
 
-    /// Keeps a secret as [`Keyring::keep`] does, and forgets `superseded`, an earlier candidate for
-    /// the same number.
+    /// Adds `secret` under the number `epoch`, and removes `superseded`, an earlier secret with the
+    /// same number. Blocks until the change is synced to disk.
+    ///
+    /// Fails if the file cannot be written. The keyring is then unchanged.
     pub fn keep_instead(
         &self,
         epoch: u64,
         secret: &Zeroizing<[u8; 32]>,
         superseded: Option<&Zeroizing<[u8; 32]>>,
     ) -> std::io::Result<()> {
-        let mut kept = self.kept.lock();
-        if kept.iter().any(|held| held.epoch == epoch && held.secret == *secret) {
+        let mut entries = self.kept.lock();
+        if entries.iter().any(|entry| entry.epoch == epoch && entry.secret == *secret) {
             return Ok(());
         }
 
-        let mut next = kept.clone();
-        next.retain(|held| held.epoch != epoch || Some(&held.secret) != superseded);
-        next.push(Kept { epoch, secret: secret.clone() });
-        if next.len() > SECRETS_MAX {
-            // The oldest goes; the one in force is among the newest.
-            next.remove(0);
+        let mut updated = entries.clone();
+        updated.retain(|entry| entry.epoch != epoch || Some(&entry.secret) != superseded);
+        updated.push(Kept { epoch, secret: secret.clone() });
+        if updated.len() > SECRETS_MAX {
+            // Drop the oldest secret. The current one is always among the newest.
+            updated.remove(0);
         }
+
+        // Write to disk first, so that memory never holds a secret that a crash would lose.
         if let Some((disk, dir)) = self.home.get() {
-            disk.replace(&dir.join(self.file), render(&next).as_bytes())?;
+            disk.replace(&dir.join(self.file), render(&updated).as_bytes())?;
         }
 
-        *kept = next;
+        *entries = updated;
         Ok(())
     }
 
-    /// Forgets every secret whose number does not stay, here and on the disk. Blocks for a sync of
-    /// the disk if there is one.
-    pub fn retain(&self, stays: &dyn Fn(u64) -> bool) -> std::io::Result<()> {
-        let mut kept = self.kept.lock();
-        let next: Vec<Kept> = kept.iter().filter(|held| stays(held.epoch)).cloned().collect();
-        if next.len() < kept.len() {
+    /// Removes every secret whose epoch `should_retain` rejects, from memory and from disk. Blocks
+    /// for a disk sync if anything is removed.
+    ///
+    /// Fails if the file cannot be written. The keyring is then unchanged.
+    pub fn retain(&self, should_retain: &dyn Fn(u64) -> bool) -> std::io::Result<()> {
+        let mut entries = self.kept.lock();
+        let remaining: Vec<Kept> =
+            entries.iter().filter(|entry| should_retain(entry.epoch)).cloned().collect();
+        if remaining.len() < entries.len() {
             if let Some((disk, dir)) = self.home.get() {
-                disk.replace(&dir.join(self.file), render(&next).as_bytes())?;
+                disk.replace(&dir.join(self.file), render(&remaining).as_bytes())?;
             }
-            *kept = next;
+            *entries = remaining;
         }
         Ok(())
     }
 
-    /// Makes the file with the secret in force say what is. Harmless to repeat; writes only if it
-    /// says something else.
+    /// Records `secret` as the current state secret in the file `state.secret`. Does nothing if the
+    /// file already holds it, or if the keyring has no directory yet.
+    ///
+    /// Fails if a file cannot be read or written.
     pub fn note_in_force(&self, secret: &Zeroizing<[u8; 32]>) -> std::io::Result<()> {
         let Some((disk, dir)) = self.home.get() else { return Ok(()) };
         let path = dir.join(SECRET_FILE);
         let text = Zeroizing::new(format!("{}\n", hex::encode(secret.as_slice())));
-        let held = Zeroizing::new(disk.read(&path, RING_BYTES_MAX)?.unwrap_or_default());
-        if held.as_slice() == text.as_bytes() {
+        let stored = Zeroizing::new(disk.read(&path, RING_BYTES_MAX)?.unwrap_or_default());
+        if stored.as_slice() == text.as_bytes() {
             return Ok(());
         }
 
-        // What the file held is in the ring's file before it is overwritten here.
+        // Save the keyring first, so that the previous secret is not lost when its file is
+        // overwritten.
         let all = self.kept.lock().clone();
         disk.replace(&dir.join(RING_FILE), render(&all).as_bytes())?;
         disk.replace(&path, text.as_bytes())
     }
 }
 
-/// The lines of a file; none if there is no file.
+/// Reads and parses the keyring file at `path`. Returns no entries if the file does not exist.
 fn read(disk: &dyn Disk, path: &Path) -> Result<Vec<Kept>, (PathBuf, String)> {
     let read = disk.read(path, RING_BYTES_MAX).map_err(|error| (path.into(), error.to_string()))?;
     let text = Zeroizing::new(String::from_utf8(read.unwrap_or_default()).unwrap_or_default());
-    let kept: Option<Vec<Kept>> = text.lines().map(parse).collect();
-    kept.ok_or_else(|| (path.into(), "a line is not a number and 64 hexadecimal digits".to_owned()))
+    let entries: Option<Vec<Kept>> = text.lines().map(parse).collect();
+    entries
+        .ok_or_else(|| (path.into(), "a line is not a number and 64 hexadecimal digits".to_owned()))
 }
 
-fn render(kept: &[Kept]) -> Zeroizing<String> {
+/// Formats keyring entries as the text of a keyring file.
+fn render(entries: &[Kept]) -> Zeroizing<String> {
     let mut text = Zeroizing::new(String::new());
-    for Kept { epoch, secret } in kept {
+    for Kept { epoch, secret } in entries {
         text.push_str(&format!("{epoch} "));
         text.push_str(&Zeroizing::new(hex::encode(secret.as_slice())));
         text.push('\n');
@@ -286,6 +325,7 @@ fn render(kept: &[Kept]) -> Zeroizing<String> {
     text
 }
 
+/// Parses one line of a keyring file, which holds an epoch and 64 hexadecimal digits.
 fn parse(line: &str) -> Option<Kept> {
     let (epoch, digits) = line.split_once(' ')?;
     let mut secret = Zeroizing::new([0; 32]);
@@ -302,6 +342,7 @@ mod tests {
         Zeroizing::new([byte; 32])
     }
 
+    /// Returns a CA record whose check value was made for the state secret `[byte; 32]`.
     fn ca_under(byte: u8) -> CertificateAuthority {
         let secret_check = check_of(&[byte; 32], &saltern_pubsub::clock::SystemEntropy);
         let public_key = Identity::from_seed([9; 32]).public_key();
@@ -318,12 +359,15 @@ mod tests {
         ring.store(&*disk, dir.path()).expect("written");
         ring.keep_in(Arc::clone(&disk), dir.path());
         ring.keep(2, &second.to_bytes()).expect("kept");
-        let held =
+        let on_disk =
             |number| Keyring::load_shares(&*disk, dir.path()).expect("read").candidate(number);
-        assert_eq!((held(1), held(2)), (Some(first.to_bytes()), Some(second.to_bytes())));
+        assert_eq!((on_disk(1), on_disk(2)), (Some(first.to_bytes()), Some(second.to_bytes())));
 
         ring.retain(&|number| number >= 2).expect("forgotten");
-        assert_eq!((held(1), held(2), ring.candidate(1)), (None, Some(second.to_bytes()), None));
+        assert_eq!(
+            (on_disk(1), on_disk(2), ring.candidate(1)),
+            (None, Some(second.to_bytes()), None)
+        );
         let text = std::fs::read_to_string(dir.path().join(SHARES_FILE)).expect("there");
         assert!(!text.contains(&hex::encode(first.to_bytes().as_slice())), "{text}");
 
@@ -373,17 +417,17 @@ mod tests {
         ring.keep_in(Arc::clone(&disk), dir.path());
         ring.keep(1, &secret(2)).expect("kept");
 
-        // Killed here: the file with the one in force still has the old one.
-        let again = Keyring::load(&secret(1), &*disk, dir.path()).expect("read");
-        assert_eq!(again.in_force(&ca_under(2)), Some(secret(2)));
+        // Simulate a crash at this point, where `state.secret` still holds the old secret.
+        let reloaded = Keyring::load(&secret(1), &*disk, dir.path()).expect("read");
+        assert_eq!(reloaded.in_force(&ca_under(2)), Some(secret(2)));
 
-        again.keep_in(Arc::clone(&disk), dir.path());
-        again.note_in_force(&secret(2)).expect("noted");
+        reloaded.keep_in(Arc::clone(&disk), dir.path());
+        reloaded.note_in_force(&secret(2)).expect("noted");
 
-        // Killed here: the old one is only in the ring's file.
-        let again = Keyring::load(&secret(2), &*disk, dir.path()).expect("read");
+        // Simulate a crash at this point, where the old secret is only in `state.secrets`.
+        let reloaded = Keyring::load(&secret(2), &*disk, dir.path()).expect("read");
         assert_eq!(
-            (again.in_force(&ca_under(2)), again.in_force(&ca_under(1))),
+            (reloaded.in_force(&ca_under(2)), reloaded.in_force(&ca_under(1))),
             (Some(secret(2)), Some(secret(1)))
         );
     }

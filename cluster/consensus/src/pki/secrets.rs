@@ -1,15 +1,19 @@
-//! The keys that seal the values of `saltern secret`.
+//! The data keys, which encrypt the values that operators store with `saltern secret`. Each data
+//! key can be derived in two ways:
 //!
 //! ```text
-//!   state secret ─▶ key pair ── Diffie-Hellman with the CA's public key ──▶ data key, named by the pair's public half
-//!   root key ────────────────── Diffie-Hellman with that name ────────────▶ the same data key
+//!   state secret ─▶ key pair ─ Diffie-Hellman with the CA's public key ───▶ data key
+//!   root key ───────────────── Diffie-Hellman with the pair's public key ─▶ same data key
 //! ```
 //!
-//! So masters open a secret with the state secret, and `restore` and `recover` open it with the
-//! root key; a backup alone opens nothing. When the state secret changes no value is sealed anew:
-//! the data keys that are still in use go into the truth's check of the new one. Why: ADR 44.
+//! The pair's public key serves as the id of the data key. Masters decrypt a value using the state
+//! secret, while `restore` and `recover` use the root key. A backup alone is not enough to decrypt
+//! anything.
 //!
-//! **Invariants.** A former state secret opens no value that was set after it.
+//! Values are not encrypted again when the state secret is rotated. Instead, the data keys that are
+//! still in use are stored, encrypted, in the replicated check value of the new state secret (see
+//! ADR 44 for the reasons). A former state secret cannot decrypt any value that was set after its
+//! rotation.
 
 use super::ring::{Keyring, carried_by, check_carrying};
 use saltern_store::pillar::{SealedSecret, SealedValue};
@@ -21,19 +25,20 @@ use saltern_wire::io::{Entropy, draw};
 use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
-/// What values are sealed as.
+/// The context string under which the values of secrets are encrypted.
 const CONTEXT: &str = "secret";
 
-/// Data keys by their names.
+/// Data keys, indexed by their id, which is the public key of the pair that they were derived from.
 type Keys = BTreeMap<[u8; 32], Zeroizing<[u8; 32]>>;
 
-/// The reasons why a master cannot read the value of a secret.
+/// The reason why a master cannot read the value of a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
     /// The tables cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// This master lacks the state secret in force. It will receive it, and others may have it.
+    /// This master does not have the current state secret yet. It will receive the secret, and
+    /// other masters may have it already.
     #[error(
         "this master has not been given the newest state secret yet: try again, or ask another one"
     )]
@@ -41,7 +46,7 @@ pub enum SecretError {
     /// The data key cannot be derived from the CA's public key.
     #[error(transparent)]
     Key(#[from] ThresholdError),
-    /// No known data key opens the secret with this name.
+    /// No known data key decrypts the secret with this name.
     #[error("the secret {0} does not open, as after a restore without the root key: set it again")]
     Unreadable(String),
     /// No secret has this name.
@@ -49,24 +54,36 @@ pub enum SecretError {
     NotFound(String),
 }
 
-/// The data key of the state secret in force, and the former ones that are still in use.
+/// The keys that encrypt the values of `saltern secret`. These are the data key derived from the
+/// current state secret, and the earlier data keys that are still in use.
 pub struct DataKeys {
+    /// The epoch of the current state secret.
     epoch: u64,
+    /// The id of the data key with which new values are encrypted.
     current: PublicKey,
     keys: Keys,
 }
 
 impl DataKeys {
-    /// Fails while this master lacks the state secret in force.
+    /// Derives the data keys from the current state secret in `ring` and its check value in
+    /// `tables`.
+    ///
+    /// Fails with `NoStateSecret` if this master does not have the current state secret. Also fails
+    /// if the tables cannot be read or the key derivation fails.
     pub fn of(tables: &Tables, ring: &Keyring) -> Result<Self, SecretError> {
-        // In this order: after a rotation in between, the truth refuses what is sealed.
+        // Read the epoch before the secret. If a rotation happens in between, new values carry the
+        // old epoch and the state machine rejects them.
         let epoch = tables.secrets()?.epoch;
         let ca = tables.ca().ok_or(SecretError::NoStateSecret)?;
         let secret = ring.in_force(&ca).ok_or(SecretError::NoStateSecret)?;
-        let carried = carried_by(&secret, &ca.secret_check);
-        let (former, _) = carried.as_chunks::<32>().0.as_chunks::<2>();
-        let mut keys: Keys =
-            former.iter().map(|[name, key]| (*name, Zeroizing::new(*key))).collect();
+
+        // The check value carries the earlier data keys, as pairs of a 32-byte id and a 32-byte
+        // key.
+        let payload = carried_by(&secret, &ca.secret_check);
+        let (former, _) = payload.as_chunks::<32>().0.as_chunks::<2>();
+        let mut keys: Keys = former.iter().map(|[id, key]| (*id, Zeroizing::new(*key))).collect();
+
+        // Derive the current data key from the state secret and the CA's public key.
         let pair = Share::whole(&Zeroizing::new(blake3::derive_key(
             "saltern 2026 data key",
             secret.as_slice(),
@@ -76,14 +93,16 @@ impl DataKeys {
         Ok(Self { epoch, current, keys })
     }
 
-    /// Seals a value for the truth.
+    /// Encrypts `value` with the current data key, for storing in the replicated tables.
     pub fn seal(&self, value: &str, entropy: &dyn Entropy) -> SealedValue {
         let bytes =
             Sealer::new(*self.keys[&self.current.0]).seal(CONTEXT, value.as_bytes(), draw(entropy));
         SealedValue { epoch: self.epoch, key: self.current, bytes }
     }
 
-    /// Decrypts the value of a secret. Fails if its data key is not known.
+    /// Decrypts the value of a secret.
+    ///
+    /// Fails with `Unreadable` if its data key is unknown or does not decrypt it.
     pub fn open(
         &self,
         SealedSecret { record, value }: &SealedSecret,
@@ -96,37 +115,42 @@ impl DataKeys {
         Ok(Zeroizing::new(String::from_utf8_lossy(&plain).into_owned()))
     }
 
-    /// Whether a secret was set under the state secret in force.
+    /// Returns whether `secret` was encrypted with the data key of the current state secret.
     pub fn is_current(&self, secret: &SealedSecret) -> bool {
         secret.value.key == self.current
     }
 
-    /// The truth's check of the state secret `next`. The current key is carried even if unused: a
-    /// value may be on its way.
+    /// Returns the check value for rotating to the state secret `next`. The check value identifies
+    /// `next` in the replicated state, and carries the encrypted data keys that `secrets` still
+    /// use.
+    ///
+    /// The current data key is included even if it is unused, because a value encrypted with it may
+    /// be about to be committed.
     pub fn hand_on(
         mut self,
         secrets: &[SealedSecret],
         next: &[u8; 32],
         entropy: &dyn Entropy,
     ) -> Vec<u8> {
-        self.keys.retain(|name, _| {
-            *name == self.current.0 || secrets.iter().any(|secret| secret.value.key.0 == *name)
+        self.keys.retain(|id, _| {
+            *id == self.current.0 || secrets.iter().any(|secret| secret.value.key.0 == *id)
         });
         check_with(&self.keys, next, entropy)
     }
 }
 
-/// The truth's check of the state secret `next`, for a master that carries the truth on with the
-/// root key.
+/// Returns the check value for the new state secret `next` during a restore or recovery. The data
+/// keys of `secrets` are derived from `root_key` and stored encrypted in the check value, so that
+/// the secrets stay readable.
 pub fn recover(
     root_key: &Share,
     secrets: &[SealedSecret],
     next: &[u8; 32],
     entropy: &dyn Entropy,
 ) -> Vec<u8> {
-    let key =
+    let id_and_data_key =
         |secret: &SealedSecret| Some((secret.value.key.0, root_key.agree(&secret.value.key).ok()?));
-    check_with(&secrets.iter().filter_map(key).collect(), next, entropy)
+    check_with(&secrets.iter().filter_map(id_and_data_key).collect(), next, entropy)
 }
 
 /// Reads the value of one secret, for this master's own use.
@@ -138,11 +162,12 @@ pub fn read(tables: &Tables, ring: &Keyring, name: &str) -> Result<Zeroizing<Str
     DataKeys::of(tables, ring)?.open(&secret)
 }
 
+/// Returns the check value for the state secret `secret`, with `keys` as its encrypted payload.
 fn check_with(keys: &Keys, secret: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
-    let carried = Zeroizing::new(
-        keys.iter().flat_map(|(name, key)| [*name, **key]).flatten().collect::<Vec<u8>>(),
+    let payload = Zeroizing::new(
+        keys.iter().flat_map(|(id, key)| [*id, **key]).flatten().collect::<Vec<u8>>(),
     );
-    check_carrying(secret, &carried, entropy)
+    check_carrying(secret, &payload, entropy)
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! This master's part in signatures with the CA's key: its shares, what it has committed to, and
-//! what it agrees to sign.
+//! One master's role in threshold signatures with the CA's key. This covers its key shares, the
+//! nonces of signatures in progress, and the statements that it is willing to sign.
 
 use super::Bearer;
 use super::ring::Keyring;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The reasons why a master does not sign with the CA's key, or does not share that key out.
+/// The reason why a master could not sign with the CA's key or redistribute its shares.
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
     /// The tables cannot be read.
@@ -32,56 +32,59 @@ pub enum CaError {
     /// The request does not agree with this master's replicated state.
     #[error("{0}")]
     Rejected(String),
-    /// The masters that are needed did not answer, or answered wrongly. A later attempt may
-    /// succeed.
+    /// The required masters did not respond, or sent wrong data. A later attempt may succeed.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// Signatures that one master has begun here and not finished. If it begins more, it loses its own
-/// oldest.
+/// The maximum number of unfinished signatures that this master tracks for each requesting master.
+/// Beyond that, the requester's oldest one is dropped, so other requesters are unaffected.
 const BEGUN_MAX: usize = 256;
 
-/// This master's part in signatures.
+/// A master's local state for threshold signatures with the CA's key, including its key shares and
+/// the nonces of signatures in progress.
 pub struct Signer {
     shares: Arc<Keyring>,
     begun: Mutex<Begun>,
-    /// Masters that have lost their share, this one included, with the number of its sharing.
+    /// The masters that have lost their share, possibly including this one, each with the number of
+    /// the sharing that the share belonged to.
     lost: Mutex<BTreeMap<MasterId, u64>>,
-    /// How many attempts at a sharing each dealer has spoilt since this master last completed one
-    /// as the leader.
+    /// The number of failures of each dealer since this master, as the leader, last redistributed
+    /// the shares successfully.
     dealer_failures: Mutex<BTreeMap<MasterId, u32>>,
 }
 
-/// What was committed to, by asking master and number.
+/// The one-time nonces of signatures that have begun but not finished, by requesting master and
+/// signature number.
 #[derive(Default)]
 struct Begun {
+    /// The most recently assigned signature number.
     next: u64,
     open: BTreeMap<MasterId, BTreeMap<u64, Nonces>>,
 }
 
-/// A signer is ready.
+/// A signer's response in the first round of a threshold signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Began {
-    /// What to name when the signature is finished.
+    /// The number that identifies this signature in the second round.
     pub number: u64,
-    /// What the signer committed to.
+    /// The signer's commitment to its one-time nonces.
     pub commitment: Commitment,
 }
 
-/// Asks a signer for its part.
+/// The request for a signer's partial signature, in the second round of a threshold signature.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finish {
-    /// What the signer called it.
+    /// The number that the signer assigned to this signature in the first round.
     pub number: u64,
-    /// What to sign.
+    /// The statement to sign.
     pub wanted: Signable,
-    /// All signers, with what they committed to.
+    /// The nonce commitments of all participating signers.
     pub commitments: BTreeMap<MasterId, Commitment>,
 }
 
 impl Signer {
-    /// With the shares that this master holds.
+    /// Creates the signing state for a master that holds the CA key shares in `shares`.
     pub fn new(shares: Arc<Keyring>) -> Self {
         Self {
             shares,
@@ -91,17 +94,20 @@ impl Signer {
         }
     }
 
-    /// Locks the count of failures of each dealer.
+    /// Locks and returns the failure count of each dealer, a master that hands out parts of new CA
+    /// key shares.
     pub(crate) fn dealer_failures(&self) -> MutexGuard<'_, BTreeMap<MasterId, u32>> {
         self.dealer_failures.lock()
     }
 
-    /// The sharing whose share `master` has lost, as it said last.
+    /// Returns the number of the sharing whose CA key share `master` last reported as lost, or
+    /// `None` if it reported no loss.
     pub fn lost_share(&self, master: MasterId) -> Option<u64> {
         self.lost.lock().get(&master).copied()
     }
 
-    /// Takes in what `master` says of its share.
+    /// Records that `master` has lost its CA key share of the numbered `sharing`. `None` clears the
+    /// record.
     pub fn handle_lost_share(&self, master: MasterId, sharing: Option<u64>) {
         let mut lost = self.lost.lock();
         match sharing {
@@ -110,93 +116,103 @@ impl Signer {
         };
     }
 
-    /// The shares that this master holds.
+    /// Returns the keyring with this master's shares of the CA's key.
     pub fn shares(&self) -> &Arc<Keyring> {
         &self.shares
     }
 
-    /// This master's share of the sharing `number`.
+    /// Returns this master's share of the CA's key from sharing `number`.
+    ///
+    /// Fails if this master has no such share, or if the stored bytes are not a valid share.
     pub fn share(&self, number: u64) -> Result<Share, CaError> {
-        let held = self.shares.candidate(number);
-        let held = held.ok_or_else(|| {
+        let bytes = self.shares.candidate(number);
+        let bytes = bytes.ok_or_else(|| {
             CaError::Share(format!("this master holds no share of the sharing {number}"))
         })?;
-        Ok(Share::from_bytes(&held)?)
+        Ok(Share::from_bytes(&bytes)?)
     }
 
-    /// Keeps what this master committed to for `asker`, under the number that is returned.
-    pub(crate) fn keep_nonces(&self, asker: MasterId, nonces: Nonces) -> u64 {
-        let mut begun = self.begun.lock();
-        begun.next += 1;
-        let number = begun.next;
-        let open = begun.open.entry(asker).or_default();
-        open.insert(number, nonces);
-        if open.len() > BEGUN_MAX {
-            open.pop_first();
+    /// Stores the `nonces` for a signature that the master `requester` has begun, and returns the
+    /// number that identifies the signature.
+    pub(crate) fn keep_nonces(&self, requester: MasterId, nonces: Nonces) -> u64 {
+        let mut pending = self.begun.lock();
+        pending.next += 1;
+        let number = pending.next;
+        let by_number = pending.open.entry(requester).or_default();
+        by_number.insert(number, nonces);
+        if by_number.len() > BEGUN_MAX {
+            by_number.pop_first();
         }
         number
     }
 
-    pub(crate) fn take_nonces(&self, asker: MasterId, number: u64) -> Option<Nonces> {
-        self.begun.lock().open.get_mut(&asker)?.remove(&number)
+    /// Removes and returns the nonces of signature `number` of `requester`, so that they can be
+    /// used only once. Returns `None` if there are none.
+    pub(crate) fn take_nonces(&self, requester: MasterId, number: u64) -> Option<Nonces> {
+        self.begun.lock().open.get_mut(&requester)?.remove(&number)
     }
 }
 
-/// What the masters sign together.
+/// A statement that a majority of the masters can sign with the CA's key. Each signer checks the
+/// statement against its own tables.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Signable {
-    /// The certificate that a master shows in sessions. It has an id, and may be on its way into
-    /// the master list.
+    /// The certificate that a master presents in sessions with minions. The master must have been
+    /// assigned an id, but need not be in the master list yet.
     Certificate(MasterId),
-    /// The X.509 certificate of a master of the master list.
+    /// The X.509 certificate of a master that is in the master list.
     Tls(MasterId),
-    /// The master list that was decided on, by its generation and version.
+    /// The planned master list with this generation and version.
     #[serde(rename = "Directory")]
     MasterList(u64, u64),
-    /// That the master list in place is the newest one, for minions that asked.
+    /// An attestation, for minions that request it, that the current master list is the newest one.
     Newest(Newest),
 }
 
 impl Signable {
-    /// The bytes to sign, as `state` has them. An error says why this truth wants no such
-    /// signature.
-    pub fn message(&self, state: &Tables) -> Result<Vec<u8>, CaError> {
+    /// Returns the bytes to sign for this statement, derived from this master's own `tables`.
+    ///
+    /// Fails with `Rejected` if the tables do not support the statement, for example because the
+    /// master is unknown or the master list is not the planned one. Also fails if the cluster is
+    /// not bootstrapped or the tables cannot be read.
+    pub fn message(&self, tables: &Tables) -> Result<Vec<u8>, CaError> {
         match self {
-            Self::Certificate(master) => Ok(Signed::message(&certificate_of(state, *master)?)),
+            Self::Certificate(master) => Ok(Signed::message(&certificate_of(tables, *master)?)),
             Self::Tls(master) => {
-                let master_list = in_place(state)?;
-                let ca = ca_of(state)?;
+                let master_list = in_place(tables)?;
+                let ca = ca_of(tables)?;
                 let record = master_list.master(*master).ok_or_else(|| {
                     CaError::Rejected(format!("the master list does not name {master}"))
                 })?;
                 let cluster = master_list.cluster;
                 let public_key = &record.public_key;
                 let endpoints = &record.endpoints;
-                let bearer = Bearer { cluster, master: *master, public_key, endpoints };
-                bearer.tls_message(&ca).map_err(|error| CaError::Rejected(error.to_string()))
+                let subject = Bearer { cluster, master: *master, public_key, endpoints };
+                subject.tls_message(&ca).map_err(|error| CaError::Rejected(error.to_string()))
             }
             Self::MasterList(generation, version) => {
-                let planned = state.planned_master_list()?;
-                let wanted = planned
+                let planned = tables.planned_master_list()?;
+                let matching = planned
                     .filter(|next| (next.generation, next.version) == (*generation, *version));
                 let missing = || {
                     CaError::Rejected(format!(
                         "no master list {generation}.{version} waits to be signed"
                     ))
                 };
-                wanted.map(|next| Signed::message(&next)).ok_or_else(missing)
+                matching.map(|next| Signed::message(&next)).ok_or_else(missing)
             }
             Self::Newest(newest) => {
-                let master_list = in_place(state)?;
-                let held = (master_list.generation, master_list.version);
-                if (newest.cluster, newest.master_list) != (master_list.cluster, held) {
+                // Attest only to the current master list, and only with the configured maximum age.
+                let master_list = in_place(tables)?;
+                let current = (master_list.generation, master_list.version);
+                if (newest.cluster, newest.master_list) != (master_list.cluster, current) {
                     return Err(CaError::Rejected(format!(
                         "the newest master list is {}.{}",
-                        held.0, held.1
+                        current.0, current.1
                     )));
                 }
 
-                let setting = state.settings().auth_max_stale_seconds;
+                let setting = tables.settings().auth_max_stale_seconds;
                 if newest.age_seconds_max != setting {
                     return Err(CaError::Rejected(format!(
                         "auth_max_stale_seconds is {setting}, not {}",
@@ -210,21 +226,27 @@ impl Signable {
     }
 }
 
-/// The certificate of a master that was given an id.
-pub fn certificate_of(state: &Tables, master: MasterId) -> Result<Certificate, CaError> {
-    let master_list = in_place(state)?;
-    let joined = state.masters()?.into_iter().find(|row| row.master == master);
+/// Builds the unsigned session certificate of `master` from the record of its joining.
+///
+/// Fails with `Rejected` if no master was assigned this id. Also fails if the cluster is not
+/// bootstrapped or the tables cannot be read.
+pub fn certificate_of(tables: &Tables, master: MasterId) -> Result<Certificate, CaError> {
+    let master_list = in_place(tables)?;
+    let joined = tables.masters()?.into_iter().find(|row| row.master == master);
     let row = joined.ok_or_else(|| CaError::Rejected(format!("no master has the id {master}")))?;
     let cluster = master_list.cluster;
     let generation = master_list.generation;
     Ok(Certificate { cluster, master, name: row.name, public_key: row.public_key, generation })
 }
 
-pub(crate) fn in_place(state: &Tables) -> Result<MasterList, CaError> {
-    let signed = state.master_list().ok_or(CaError::NoCluster)?;
+/// Returns the master list that is currently in effect. Fails if the cluster is not bootstrapped or
+/// the list cannot be decoded.
+pub(crate) fn in_place(tables: &Tables) -> Result<MasterList, CaError> {
+    let signed = tables.master_list().ok_or(CaError::NoCluster)?;
     signed.peek().map_err(|error| CaError::Rejected(format!("the master list: {error}")))
 }
 
-pub(crate) fn ca_of(state: &Tables) -> Result<PublicKey, CaError> {
-    Ok(state.ca().ok_or(CaError::NoCluster)?.public_key)
+/// Returns the public key of the cluster's CA. Fails if the cluster is not bootstrapped.
+pub(crate) fn ca_of(tables: &Tables) -> Result<PublicKey, CaError> {
+    Ok(tables.ca().ok_or(CaError::NoCluster)?.public_key)
 }

@@ -1,4 +1,5 @@
-//! Whom a master believes: handshakes over a pipe, and certificates that do not belong.
+//! Tests of which peers a master trusts, using TLS handshakes over an in-memory pipe, and of
+//! storing and loading credentials.
 
 use super::*;
 use crate::mesh::MeshTransport;
@@ -21,6 +22,7 @@ fn authority(seed: u8) -> Authority {
     Authority::new(CLUSTER, Share::whole(&Zeroizing::new([seed; 32])))
 }
 
+/// Returns complete credentials for the master with the id `master`, issued by `authority`.
 fn credentials(authority: &Authority, master: u64) -> Credentials {
     let at = |port| Address::new("127.0.0.1", port);
     let endpoints =
@@ -28,6 +30,7 @@ fn credentials(authority: &Authority, master: u64) -> Credentials {
     let identity = Identity::from_seed([100 + u8::try_from(master).expect("small"); 32]);
     let master = MasterId(master);
 
+    // Certify the master's key and make it the only entry of a master list.
     let public_key = identity.public_key();
     let name = format!("m{master}");
     let certificate = authority.certify(master, &name, public_key, 1);
@@ -78,28 +81,31 @@ fn credentials(authority: &Authority, master: u64) -> Credentials {
     }
 }
 
-/// Shakes hands over a pipe and echoes one byte. Returns whom the server saw, or the first error of
-/// either side.
+/// Performs a TLS handshake over an in-memory pipe and exchanges one byte in each direction.
+///
+/// Returns the master id in the client's certificate, or `None` if the client presented none. Fails
+/// with the client's error, or else the server's.
 async fn meet(
     server: ServerConfig,
     client: ClientConfig,
     name: rustls::pki_types::ServerName<'static>,
 ) -> Result<Option<MasterId>, String> {
-    let (near, far) = tokio::io::duplex(16 * 1024);
+    let (client_end, server_end) = tokio::io::duplex(16 * 1024);
     let serve = async {
         let mut stream = TlsAcceptor::from(Arc::new(server))
-            .accept(far)
+            .accept(server_end)
             .await
             .map_err(|error| error.to_string())?;
         let byte = stream.read_u8().await.map_err(|error| error.to_string())?;
         stream.write_u8(byte + 1).await.map_err(|error| error.to_string())?;
-        let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first().cloned());
-        Ok::<_, String>(shown.and_then(|certificate| peer_master_id(CLUSTER, &certificate)))
+        let presented =
+            stream.get_ref().1.peer_certificates().and_then(|chain| chain.first().cloned());
+        Ok::<_, String>(presented.and_then(|certificate| peer_master_id(CLUSTER, &certificate)))
     };
 
     let dial = async {
         let mut stream = TlsConnector::from(Arc::new(client))
-            .connect(name, near)
+            .connect(name, client_end)
             .await
             .map_err(|error| error.to_string())?;
         stream.write_u8(41).await.map_err(|error| error.to_string())?;
@@ -147,7 +153,7 @@ async fn masters_under_another_ca_are_refused_by_both_sides() {
     let refused = meet(server, tls::mesh_client(&theirs).expect("client"), name.clone()).await;
     assert!(refused.is_err(), "the client believed a server of another cluster: {refused:?}");
 
-    // A client that believes our CA but shows a certificate of its own is refused by the server.
+    // The server rejects a client that trusts our CA but presents a certificate from another CA.
     let mut impostor = credentials(&authority(2), 2);
     impostor.ca_certificate = ours.ca_certificate.clone();
     let server = tls::mesh_server(&ours).expect("server");
@@ -176,7 +182,7 @@ async fn a_joiner_believes_the_pinned_ca_only() {
     let refused = meet(tls::api_server(&ours).expect("server"), other, name.clone()).await;
     assert!(refused.as_ref().is_err_and(|cause| cause.contains("UnknownIssuer")), "{refused:?}");
 
-    // Showing the pinned CA beside a leaf that it never signed does not help.
+    // A server is also rejected if it presents the pinned CA with a leaf that this CA never signed.
     let mut impostor = credentials(&authority(2), 1);
     impostor.ca_certificate = ours.ca_certificate.clone();
     let pinned = tls::pinned_client(ours.ca_fingerprint()).expect("client");
@@ -200,25 +206,26 @@ fn what_is_signed_elsewhere_makes_the_same_certificate() {
     let one = credentials(&authority(1), 1);
     let public_key = one.identity.public_key();
     let endpoints = one.endpoints.clone();
-    let bearer = Bearer {
+    let subject = Bearer {
         cluster: CLUSTER,
         master: MasterId(1),
         public_key: &public_key,
         endpoints: &endpoints,
     };
 
-    let message = bearer.tls_message(&ca.public_key()).expect("worked out");
+    let message = subject.tls_message(&ca.public_key()).expect("worked out");
     let signature = ca.key().sign_alone(&message);
     assert_eq!(
-        bearer.tls_certificate_pem(&ca.public_key(), &|_| signature).expect("issued"),
+        subject.tls_certificate_pem(&ca.public_key(), &|_| signature).expect("issued"),
         one.tls_certificate_pem
     );
 }
 
-/// A directory in memory whose writes can be made to fail.
+/// An in-memory disk on which writing a chosen file fails.
 #[derive(Default)]
 struct Directory {
     files: Mutex<BTreeMap<PathBuf, Vec<u8>>>,
+    /// The name of the file whose write fails as if the disk were full.
     full_at: Option<&'static str>,
 }
 
@@ -272,7 +279,8 @@ fn what_is_stored_is_loaded_and_nothing_else() {
     assert_eq!((&loaded.master_list, &loaded.certificate), (&one.master_list, &one.certificate));
     assert_eq!(*loaded.state_secret, *one.state_secret);
 
-    // A file of another master, a missing one and a damaged one are each named.
+    // If a file belongs to another master, is damaged or is missing, the error names that file and
+    // reveals no secret.
     let two = credentials(&authority(1), 2);
     for (name, content) in [
         ("identity.key", Some(hex::encode(two.identity.seed().as_slice()))),
@@ -322,6 +330,7 @@ async fn strangers_who_say_nothing_keep_no_master_out() {
         )
     };
 
+    // Master 1 listens on a free port.
     let port = std::net::TcpListener::bind("127.0.0.1:0")
         .expect("a free port")
         .local_addr()
@@ -330,25 +339,27 @@ async fn strangers_who_say_nothing_keep_no_master_out() {
     let address = Address::new("127.0.0.1", port);
     let mut listener = mesh_of(1).listen(&address).await.expect("listens");
 
-    let mut silent = Vec::new();
-    for stranger in 0..200_u32 {
+    // Open 200 connections from different loopback addresses that never start their handshake. This
+    // is more than the listener has handshake slots.
+    let mut idle_connections = Vec::new();
+    for index in 0..200_u32 {
         let socket = tokio::net::TcpSocket::new_v4().expect("socket");
-        let source = std::net::Ipv4Addr::from(0x7f00_0200 + stranger);
+        let source = std::net::Ipv4Addr::from(0x7f00_0200 + index);
         socket.bind((source, 0).into()).expect("an address of this machine");
-        silent.push(
+        idle_connections.push(
             socket.connect(([127, 0, 0, 1], port).into()).await.expect("accepted by the kernel"),
         );
     }
 
-    let dialled = mesh_of(2);
+    let second_master = mesh_of(2);
 
-    // A master that had to wait behind a stranger would wait until the stranger's handshake times
-    // out.
-    let strangers_time =
+    // Master 2 must get in before the idle connections time out, which shows that it did not wait
+    // behind them.
+    let handshake_timeout =
         std::time::Duration::from_millis(saltern_wire::limits::HANDSHAKE_TIMEOUT_MS);
-    let both = async { tokio::join!(dialled.dial(MasterId(1), &address), listener.accept()) };
+    let both = async { tokio::join!(second_master.dial(MasterId(1), &address), listener.accept()) };
     let (dialled, accepted) =
-        tokio::time::timeout(strangers_time, both).await.expect("in before a stranger left");
+        tokio::time::timeout(handshake_timeout, both).await.expect("in before a stranger left");
     let (from, _link) = accepted.expect("a master");
     assert!(dialled.is_ok(), "{:?}", dialled.err());
     assert_eq!(from, MasterId(2));

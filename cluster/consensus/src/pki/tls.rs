@@ -1,16 +1,18 @@
-//! rustls configurations: masters among themselves, operators' API, and the one call of a machine
-//! that joins.
+//! The rustls configurations for connections between masters, for the operators' API, and for the
+//! request with which a machine joins the cluster.
 //!
-//! | who | server shows | client shows | client believes |
+//! | use | server presents | client presents | client trusts |
 //! |---|---|---|---|
-//! | mesh | master certificate | master certificate | the cluster CA, for one expected [`super::tls_name`] |
-//! | API | master certificate + CA certificate | nothing (bearer token inside) | whatever it pins |
-//! | browser | a certificate on another curve ([`super::page`]) | nothing (a cookie, once signed in) | what it knows, or was told once |
-//! | join | as API | nothing (join token inside) | a chain to the CA with the fingerprint in the token |
+//! | mesh | master certificate | master certificate | the CA, for one [`super::tls_name`] |
+//! | API | master and CA certificates | a bearer token | the CA that it pins |
+//! | browser | [`super::browser`] certificate | a cookie | its own roots, or an exception |
+//! | join | as for the API | a join token | the CA whose fingerprint is in the token |
 //!
-//! TLS 1.3 only, *ring* only, no session resumption: a resumed session would outlive the
-//! certificate check that it skips. Certificates are checked at a fixed instant, because no promise
-//! may stand on a wall clock.
+//! Tokens and cookies are sent inside the connection, so only the mesh uses client certificates.
+//!
+//! All configurations use TLS 1.3 and the *ring* provider. Session resumption is disabled, because
+//! a resumed session skips the certificate check. Certificates are validated at a fixed instant, so
+//! that no guarantee depends on a wall clock.
 
 use super::page::ByClient;
 use super::{Credentials, PkiError, certified_key, dns_names};
@@ -31,14 +33,18 @@ use saltern_wire::crypto::Fingerprint;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Keeps a mesh connection from ever being taken for one of another protocol.
+/// The ALPN protocol name of connections between masters. It prevents them from being confused with
+/// another protocol.
 pub const ALPN_MESH: &[u8] = b"saltern-mesh/1";
 
-/// The API speaks HTTP/1.1 only: one connection carries one request, so the connection limit bounds
-/// the requests.
+/// The ALPN protocol name of the API, which supports only HTTP/1.1. A connection then carries one
+/// request at a time, so the connection limit also bounds the requests.
 pub const ALPN_API: &[u8] = b"http/1.1";
 
-/// Accepts only other masters of the cluster. Which one it is: [`super::peer_master_id`].
+/// Builds the TLS server configuration for connections from other masters. It requires a client
+/// certificate from the cluster's CA. Use [`super::peer_master_id`] to identify the peer.
+///
+/// Fails if rustls rejects the key or a certificate.
 pub fn mesh_server(credentials: &Credentials) -> Result<ServerConfig, PkiError> {
     let provider = provider();
     let roots = roots(&credentials.ca_certificate)?;
@@ -52,8 +58,10 @@ pub fn mesh_server(credentials: &Credentials) -> Result<ServerConfig, PkiError> 
     Ok(config)
 }
 
-/// Dials other masters of the cluster. Connect with [`mesh_name`], so that only the wanted master
-/// is believed.
+/// Builds the TLS client configuration for connecting to other masters. Connect with the server
+/// name from [`mesh_name`], so that only the intended master is accepted.
+///
+/// Fails if rustls rejects the key or a certificate.
 pub fn mesh_client(credentials: &Credentials) -> Result<ClientConfig, PkiError> {
     let mut config = ClientConfig::builder_with_details(provider(), Arc::new(Timeless))
         .with_protocol_versions(&[&TLS13])?
@@ -68,7 +76,9 @@ pub fn mesh_client(credentials: &Credentials) -> Result<ClientConfig, PkiError> 
     Ok(config)
 }
 
-/// The server name under which `master` is verified.
+/// Returns the TLS server name that the certificate of `master` must contain.
+///
+/// Fails if the name is not a valid DNS name.
 pub fn mesh_name(
     credentials: &Credentials,
     master: MasterId,
@@ -78,8 +88,10 @@ pub fn mesh_name(
         .map_err(|error| PkiError::Issue { subject: name, cause: error.to_string() })
 }
 
-/// Serves operators and their browsers: as [`api_server`], and with `page` for clients that do not
-/// take ed25519.
+/// Builds the TLS server configuration for the API and the web UI. It is like [`api_server`], but
+/// presents the certificate `page` to clients that do not support ed25519, such as browsers.
+///
+/// Fails if rustls rejects the master's key.
 pub fn page_server(
     credentials: &Credentials,
     page: Arc<CertifiedKey>,
@@ -96,8 +108,10 @@ pub fn page_server(
     Ok(config)
 }
 
-/// Serves operators. The chain includes the CA's certificate, so that clients can pin its
-/// fingerprint.
+/// Builds the TLS server configuration for the API. The chain includes the CA's certificate, so
+/// that clients can pin its fingerprint.
+///
+/// Fails if rustls rejects the key or a certificate.
 pub fn api_server(credentials: &Credentials) -> Result<ServerConfig, PkiError> {
     let chain = vec![credentials.tls_certificate.clone(), credentials.ca_certificate.clone()];
     let mut config = ServerConfig::builder_with_details(provider(), Arc::new(Timeless))
@@ -109,8 +123,10 @@ pub fn api_server(credentials: &Credentials) -> Result<ServerConfig, PkiError> {
     Ok(config)
 }
 
-/// Believes masters of the cluster whose CA has this fingerprint, whatever host name they are
-/// reached under.
+/// Builds a TLS client configuration that trusts any master whose CA has the fingerprint
+/// `ca_fingerprint`, regardless of the host name used to reach it.
+///
+/// Fails if the crypto provider does not support TLS 1.3.
 pub fn pinned_client(ca_fingerprint: Fingerprint) -> Result<ClientConfig, PkiError> {
     let provider = provider();
     let verifier = Arc::new(Pinned { ca_fingerprint, provider: provider.clone() });
@@ -143,11 +159,12 @@ fn no_resumption(config: &mut ServerConfig) {
     config.send_tls13_tickets = 0;
 }
 
-/// The instant at which certificates are checked: 2030-01-01, inside the validity of every
-/// certificate of ours.
+/// A time provider that makes rustls validate certificates at a fixed instant, 2030-01-01. All of
+/// the cluster's certificates are valid then, so the wall clock does not matter.
 #[derive(Debug)]
 struct Timeless;
 
+/// The instant at which certificates are validated, 2030-01-01, in Unix seconds.
 const TIMELESS_UNIX_SECONDS: u64 = 1_893_456_000;
 
 impl TimeProvider for Timeless {
@@ -156,8 +173,8 @@ impl TimeProvider for Timeless {
     }
 }
 
-/// Verifies a chain whose root is known by its fingerprint only: the server sends the CA's
-/// certificate along.
+/// A server certificate verifier that knows only the fingerprint of the cluster's CA. The server
+/// must include the CA's certificate in its chain.
 #[derive(Debug)]
 struct Pinned {
     ca_fingerprint: Fingerprint,
@@ -173,16 +190,17 @@ impl ServerCertVerifier for Pinned {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let pinned = |der: &&CertificateDer<'_>| {
+        // Find the pinned CA among the certificates that the server sent.
+        let is_pinned_ca = |der: &&CertificateDer<'_>| {
             certified_key(der).is_some_and(|key| key.fingerprint() == self.ca_fingerprint)
         };
-        let Some(ca) = intermediates.iter().find(pinned) else {
+        let Some(ca) = intermediates.iter().find(is_pinned_ca) else {
             return Err(Error::InvalidCertificate(CertificateError::UnknownIssuer));
         };
 
-        // Every certificate under this CA belongs to a master, so the name to check is the one that
-        // it bears for the mesh: the host name through which a joiner came (an address, a balancer)
-        // proves nothing more.
+        // Check the certificate's own `.saltern` name instead of the host name that was dialled.
+        // Every certificate from this CA belongs to a master, so the host name (an address or a
+        // load balancer) would prove nothing more.
         let Some(name) = dns_names(end_entity).into_iter().find(|name| name.ends_with(".saltern"))
         else {
             return Err(Error::InvalidCertificate(CertificateError::NotValidForName));
@@ -190,6 +208,8 @@ impl ServerCertVerifier for Pinned {
 
         let name = ServerName::try_from(name)
             .map_err(|_| Error::InvalidCertificate(CertificateError::NotValidForName))?;
+
+        // Verify the server's certificate with the pinned CA as the only root.
         let mut roots = RootCertStore::empty();
         roots.add(ca.clone().into_owned())?;
         let verifier =

@@ -7,15 +7,16 @@
 //!                             └────────────┘ only then the next batch
 //! ```
 //!
-//! The core takes what it is given at once: a thousand writers that come one by one are as many
-//! appends, messages to each peer and wake-ups of the thread that syncs. While a batch is under way
-//! others gather, and cost one of each. No proposal waits for others to come: on an idle master a
-//! proposal goes at once. A commit is waited for briefly only, so a slow link to the majority still
-//! carries many batches at a time.
+//! The Raft core processes each write as soon as it arrives. A thousand writers that arrive one by
+//! one therefore cost a thousand appends, a thousand messages to each peer and a thousand wake-ups
+//! of the thread that syncs. Instead, new proposals collect here while a batch is in flight, and
+//! together cost one of each. No proposal waits for others to arrive, so an idle master sends a
+//! proposal at once. The batcher waits only briefly for a commit, so a slow link to the majority
+//! still carries many batches at a time.
 //!
-//! **Invariants.** Every proposal stays an entry of its own. Each waiter is answered once; one that
-//! has gone before its proposal was handed to the core is not written. Control overtakes bulk that
-//! is not handed over yet.
+//! Every proposal remains a log entry of its own, and each writer gets exactly one reply. If a
+//! writer gives up before its proposal is handed to the core, the proposal is not written. Control
+//! proposals overtake bulk proposals that have not been handed over yet.
 
 use crate::raft::group::GroupError;
 use crate::raft::types::{Logged, Raft, Types, Writer, Written};
@@ -28,28 +29,31 @@ use saltern_wire::MasterId;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Proposals that may wait here, in each lane: more than the lanes of a leader let through.
+/// The capacity of each of the two proposal queues (control and bulk). It is more than a leader
+/// admits into its lanes at a time.
 const WAITING_MAX: usize = 4096;
 
-/// Entries of one batch: what openraft merges by itself, at most.
+/// The maximum number of entries in one batch. openraft itself merges at most this many.
 const ENTRIES_MAX: usize = 4096;
 
-/// A batch is full with so many bytes: with a slow disk, a few milliseconds that control may have
-/// to wait for.
+/// The size in bytes at which a batch is full. A slow disk writes this much in a few milliseconds,
+/// for which a control proposal may have to wait.
 const BYTES_MAX: usize = 512 * 1024;
 
-/// How long the next batch waits for the commit of one that is on this master's disk: several
-/// commits in a local network.
+/// The longest time that the next batch waits for the previous one to commit, once the previous one
+/// is on this master's disk. It is enough for several commits in a local network.
 const COMMIT_WAIT_MAX: Duration = Duration::from_millis(5);
 
-/// The way into the core. Cheap to clone; the last one dropped ends its task.
+/// A handle to the task that passes proposals to the Raft core in batches.
+///
+/// The handle is cheap to clone. The task ends when the last clone is dropped.
 #[derive(Clone)]
 pub(super) struct ProposalBatcher {
     control: mpsc::Sender<Waiting>,
     bulk: mpsc::Sender<Waiting>,
 }
 
-/// A proposal and who waits for what comes of it.
+/// A queued proposal, with the channel on which its writer waits for the result.
 struct Waiting {
     logged: Logged,
     answer: Writer,
@@ -64,7 +68,11 @@ impl ProposalBatcher {
         Self { control, bulk }
     }
 
-    /// Hands `logged` over and waits for what comes of it.
+    /// Queues a proposal and waits until it is applied or rejected. If `bulk` is set, control
+    /// proposals may overtake it.
+    ///
+    /// Fails with `NotLeader` if this master does not lead, with `Unknown` if the proposal may or
+    /// may not be committed, and with `Stopped` if the batcher or the Raft core has stopped.
     pub(super) async fn write(&self, logged: Logged, bulk: bool) -> Result<Written, GroupError> {
         let (answer, answered) = oneshot::channel();
         let queue = if bulk { &self.bulk } else { &self.control };
@@ -74,33 +82,37 @@ impl ProposalBatcher {
     }
 }
 
-/// What waits.
+/// The receiving ends of the control queue and the bulk queue.
 struct Queues {
     control: mpsc::Receiver<Waiting>,
     bulk: mpsc::Receiver<Waiting>,
 }
 
 impl Queues {
-    /// The next batch, as soon as there is anything; `None` once every sender is dropped.
+    /// Waits for a proposal, then returns the queued proposals as one batch, control proposals
+    /// first.
+    ///
+    /// Returns `None` once every sender is dropped.
     async fn next(&mut self) -> Option<Vec<Waiting>> {
         let mut batch = Vec::new();
-        let mut rest = Vec::new();
+        let mut bulk = Vec::new();
         tokio::select! {
             biased;
             first = self.control.recv() => batch.push(first?),
-            first = self.bulk.recv() => rest.push(first?),
+            first = self.bulk.recv() => bulk.push(first?),
         }
 
-        let mut bytes: usize = batch.iter().chain(&rest).map(|waiting| waiting.logged.len()).sum();
-        for (queue, into) in [(&mut self.control, &mut batch), (&mut self.bulk, &mut rest)] {
-            while into.len() < ENTRIES_MAX / 2 && bytes < BYTES_MAX {
+        // Add the proposals that are already queued. Each queue may fill half of the entries.
+        let mut bytes: usize = batch.iter().chain(&bulk).map(|waiting| waiting.logged.len()).sum();
+        for (queue, taken) in [(&mut self.control, &mut batch), (&mut self.bulk, &mut bulk)] {
+            while taken.len() < ENTRIES_MAX / 2 && bytes < BYTES_MAX {
                 let Ok(waiting) = queue.try_recv() else { break };
                 bytes += waiting.logged.len();
-                into.push(waiting);
+                taken.push(waiting);
             }
         }
 
-        batch.append(&mut rest);
+        batch.append(&mut bulk);
 
         // A caller that gave up was told that the outcome is unknown, so its proposal may be
         // dropped.
@@ -109,49 +121,55 @@ impl Queues {
     }
 }
 
-/// Hands over one batch after the other, until every sender is dropped.
+/// Passes one batch after another to the Raft core, until every sender is dropped.
 async fn run(raft: Raft, mut queues: Queues) {
-    let mut landing = FuturesUnordered::new();
-    let mut under_way = std::pin::pin!(Fuse::terminated());
+    let mut in_flight = FuturesUnordered::new();
+    let mut wait_limit = std::pin::pin!(Fuse::terminated());
     loop {
-        let waits = !landing.is_empty() && !under_way.is_terminated();
+        // Hold the next batch back until the earlier ones finish or the wait limit passes.
+        let must_wait = !in_flight.is_empty() && !wait_limit.is_terminated();
         let batch = tokio::select! {
             biased;
-            Some(()) = landing.next() => continue,
-            () = &mut under_way, if waits => continue,
-            batch = queues.next(), if !waits => batch,
+            Some(()) = in_flight.next() => continue,
+            () = &mut wait_limit, if must_wait => continue,
+            batch = queues.next(), if !must_wait => batch,
         };
 
         let Some(batch) = batch else { break };
         let Some(last) = batch.last() else { continue };
-        under_way.set(overdue(last.logged.mark()).fuse());
+        wait_limit.set(overdue(last.logged.mark()).fuse());
 
         let entries: Vec<_> =
             batch.into_iter().map(|waiting| waiting.logged.for_writer(waiting.answer)).collect();
         match raft.client_write_many(entries.clone()).await {
-            Ok(results) => landing.push(land(results, entries)),
-            Err(fatal) => entries
-                .iter()
-                .for_each(|entry| entry.answer(Err(GroupError::Stopped(fatal.to_string())))),
+            Ok(results) => in_flight.push(land(results, entries)),
+            Err(fatal) => {
+                for entry in &entries {
+                    entry.answer(Err(GroupError::Stopped(fatal.to_string())));
+                }
+            }
         }
     }
 
-    while landing.next().await.is_some() {}
+    // Reply to the writers of the batches that are still in flight.
+    while in_flight.next().await.is_some() {}
 }
 
-/// Ends when the next batch goes ahead, whether the one that carries `mark` is committed or not.
-async fn overdue(mark: oneshot::Receiver<()>) {
+/// Waits until `flushed` signals that a batch is on this master's disk, and then for
+/// [`COMMIT_WAIT_MAX`]. After that, the next batch may start even if this one is not committed.
+async fn overdue(flushed: oneshot::Receiver<()>) {
     // An error means that the core has refused the batch.
-    if mark.await.is_ok() {
+    if flushed.await.is_ok() {
         tokio::time::sleep(COMMIT_WAIT_MAX).await;
     }
 }
 
-/// Ends when a batch is applied or refused, and answers the writers that apply has not answered.
+/// Waits until a batch is applied or rejected, and replies to each writer that the state machine
+/// has not already replied to.
 ///
-/// A core that stops says so once and ends the stream there, however many still wait: the rest hear
-/// that nothing is known. The stream is fused, since openraft's panics when it is asked again after
-/// its end.
+/// If the Raft core stops, `results` yields one error and ends, however many writers still wait.
+/// The remaining writers get `GroupError::Unknown`. The stream is fused because openraft's stream
+/// panics if it is polled after its end.
 async fn land(
     results: BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>>,
     entries: Vec<Logged>,
@@ -166,7 +184,7 @@ async fn land(
             Some(Ok(Err(ClientWriteError::ChangeMembershipError(error)))) => {
                 Err(GroupError::Membership(error.to_string()))
             }
-            // Preconditions belong to another kind of write, which is never asked for here.
+            // `PreconditionFailed` applies only to conditional writes, which are not used here.
             Some(Ok(Err(
                 ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::PreconditionFailed(_),
             )))
@@ -181,10 +199,11 @@ async fn land(
 mod tests {
     use super::*;
 
-    /// As openraft's: one that is answered with an error is the last one, and nothing may be asked
-    /// after the end.
-    fn stopping(good: usize) -> BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>> {
-        Box::pin(futures::stream::unfold(Some(good), |left| async move {
+    /// Returns a result stream like that of a Raft core that stops. It yields `rejections` "not the
+    /// leader" results and one fatal error. Like openraft's stream, it must not be polled after its
+    /// end.
+    fn stopping(rejections: usize) -> BoxStream<'static, Result<WriteResult<Types>, Fatal<Types>>> {
+        Box::pin(futures::stream::unfold(Some(rejections), |left| async move {
             let left = left?;
             match left {
                 0 => Some((Err(Fatal::Stopped), None)),
@@ -200,23 +219,24 @@ mod tests {
 
     #[tokio::test]
     async fn everyone_of_a_batch_is_answered_when_the_core_stops_in_its_middle() {
-        let (answers, waiting): (Vec<_>, Vec<_>) = (0..6).map(|_| oneshot::channel()).unzip();
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..6).map(|_| oneshot::channel()).unzip();
         let entries =
-            answers.into_iter().map(|writer| Logged::from_bytes(Vec::new()).for_writer(writer));
+            senders.into_iter().map(|writer| Logged::from_bytes(Vec::new()).for_writer(writer));
+
         land(stopping(2), entries.collect()).await;
-        let mut heard = Vec::new();
-        for answered in waiting {
-            heard.push(answered.await.expect("an answer"));
+        let mut replies = Vec::new();
+        for receiver in receivers {
+            replies.push(receiver.await.expect("an answer"));
         }
 
         assert!(
-            heard[..2].iter().all(|heard| matches!(heard, Err(GroupError::NotLeader(None)))),
-            "{heard:?}"
+            replies[..2].iter().all(|replies| matches!(replies, Err(GroupError::NotLeader(None)))),
+            "{replies:?}"
         );
-        assert!(matches!(heard[2], Err(GroupError::Stopped(_))), "{heard:?}");
+        assert!(matches!(replies[2], Err(GroupError::Stopped(_))), "{replies:?}");
         assert!(
-            heard[3..].iter().all(|heard| matches!(heard, Err(GroupError::Unknown))),
-            "{heard:?}"
+            replies[3..].iter().all(|replies| matches!(replies, Err(GroupError::Unknown))),
+            "{replies:?}"
         );
     }
 }

@@ -1,35 +1,39 @@
-//! Keeps the log short by its bytes.
+//! Limits the size of the Raft log in bytes.
 //!
-//! openraft snapshots and purges by numbers of entries. An entry may have half a megabyte, so that
-//! does not bound the disk. This module adds two limits in bytes: one on the entries since the last
-//! snapshot, which makes the next one due, and one on the entries that are kept below a snapshot.
+//! openraft decides when to snapshot and purge by counting entries. An entry may be half a megabyte
+//! long, so those counts do not bound disk usage. This module adds two limits in bytes. The first
+//! applies to the entries since the last snapshot, and triggers the next snapshot. The second
+//! applies to the entries that are retained although a snapshot covers them.
 
 use super::group::{Group, GroupError};
 use saltern_store::StoreError;
 
-/// What one look found to do.
+/// The compaction work that a check of the log's size found to be due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Compaction {
-    /// A snapshot is due.
+    /// Whether a snapshot is due.
     pub snapshot: bool,
-    /// The log may go up to this entry.
+    /// The index up to which the log should be purged, or `None` if there is nothing to purge.
     pub purge: Option<u64>,
 }
 
-/// Where a log stands, in entries and bytes.
+/// The log positions and sizes that determine whether compaction is due.
 #[derive(Debug, Clone, Copy)]
 struct LogSize {
-    /// The last entry in the newest snapshot; 0 without one.
+    /// The index of the last entry in the newest snapshot, or 0 if there is no snapshot.
     snapshot: u64,
-    /// The last entry that is gone; 0 for none.
+    /// The index of the last purged entry, or 0 if none was purged.
     purged: u64,
-    /// Bytes behind the snapshot.
+    /// The size in bytes of the entries after the newest snapshot.
     behind: u64,
-    /// Up to which entry it has to go so that as much stays as may; 0 for nowhere.
+    /// The index up to which the log must be purged to fit `log_keep_bytes`, or 0 if it already
+    /// fits.
     leaving: u64,
 }
 
 impl LogSize {
+    /// Returns the work that is due. A snapshot is due after more than `compact_bytes` of new
+    /// entries. A purge never goes beyond the newest snapshot.
     fn due(&self, compact_bytes: u64) -> Compaction {
         let purge = self.leaving.min(self.snapshot);
         Compaction {
@@ -40,7 +44,10 @@ impl LogSize {
 }
 
 impl Group {
-    /// Does what is due. Returns at once: snapshots are made, and entries go, by themselves.
+    /// Triggers a snapshot or a purge if the log's size calls for one, and returns what was
+    /// triggered. The work itself continues in the background.
+    ///
+    /// Fails with `Stopped` if the Raft core has stopped.
     pub async fn compact(&self) -> Result<Compaction, GroupError> {
         let snapshot =
             self.machine.snapshots().current().map_or(0, |snapshot| snapshot.manifest.applied);
@@ -67,13 +74,15 @@ impl Group {
         Ok(due)
     }
 
-    /// About how many bytes the log has.
+    /// Returns the approximate size of the log in bytes.
     pub fn log_bytes(&self) -> u64 {
         self.log.bytes()
     }
 
-    /// Gives the disk back what purged entries took, if that is worth it. Takes a while, on a
-    /// thread for such work.
+    /// Frees the disk space of purged log entries if enough can be gained, and returns whether it
+    /// did so. This is slow, so it runs on a thread for blocking disk work.
+    ///
+    /// Fails if the log's storage reports an error.
     pub async fn reclaim_log(&self) -> Result<bool, StoreError> {
         let log = self.log.clone();
         self.machine.disk_work().run(move || log.reclaim()).await.unwrap_or(Ok(false))

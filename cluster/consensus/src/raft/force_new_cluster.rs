@@ -5,14 +5,14 @@
 //!                          └──────── written together, under a new, higher term ────────────┘
 //! ```
 //!
-//! The next start of the core finds itself the only voter, wins an election of one, and with its
-//! first entry commits everything before it: also entries that the log held and that are not known
-//! to have been committed.
+//! When the Raft core next starts, it is the only voter and wins the election alone. Its first
+//! entry then commits all earlier entries, including those that were not known to be committed.
 //!
-//! **Invariants.** Nothing of the log is removed or rewritten; the new entries go through
-//! [`Log::append`] in one call, so that all are there after a crash or none, and the durable mark
-//! knows of them. The term is above every one that this master has voted in, so that no leader of
-//! the former group ever gave these positions to other entries here.
+//! No existing entry is removed or rewritten. The new entries are written by a single call of
+//! [`Log::append`], so a crash leaves all of them or none, and the log's record of its durable end
+//! includes them. Their term is higher than any term in which this master has voted. No leader of
+//! the former cluster can therefore have given this master other entries with the same term and
+//! index.
 
 use super::machine::items;
 use super::types::{Entry, LogId, LogRecord, Logged, Membership, Types, Vote, pack, unpack};
@@ -28,57 +28,60 @@ use saltern_wire::{LogicalTime, MasterId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
 
-/// Bytes of entries that are read at one time.
+/// The number of bytes of log entries to read at a time.
 const READ_BYTES: usize = 4 * 1024 * 1024;
 
-/// Why a log cannot be carried on.
+/// An error while reading or preparing a log for a forced new cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ForceNewClusterError {
-    /// It cannot be read or written.
+    /// The log or the tables could not be read or written.
     #[error(transparent)]
     Store(#[from] saltern_store::StoreError),
-    /// A write failed.
+    /// A write to the log failed.
     #[error("the log took no write: {0}")]
     Write(#[from] std::io::Error),
-    /// It holds something that this build cannot read.
+    /// Stored data is missing, or this build cannot decode it.
     #[error("{what} cannot be read: {cause}")]
     Unreadable {
-        /// What.
+        /// A description of the data, such as "the vote".
         what: String,
-        /// Why.
+        /// The reason why the data cannot be read.
         cause: String,
     },
 }
 
-/// How far a log and a state have come.
+/// A summary of a stopped master's Raft state: its term, log positions and membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Extent {
     /// The newest term that this master has voted in.
     pub term: u64,
-    /// The last entry it holds; 0 for none.
+    /// The index of the last entry that this master holds, or 0 if it holds none.
     pub last: u64,
-    /// The term of the leader that wrote that entry.
+    /// The term of the last entry.
     pub last_term: u64,
-    /// The stamp of the last proposal in the log: when it was made, in the truth's time. Zero if
-    /// the log holds none.
+    /// The cluster time of the last unapplied proposal in the log, or zero if there is none.
     pub last_stamp: LogicalTime,
-    /// The last entry that it knows to be committed. It may have been told of more that did not
-    /// reach its disk.
+    /// The index of the last entry that is recorded as committed. The master may have learned of
+    /// later commits without writing them to disk.
     pub committed: u64,
-    /// The last entry in its tables.
+    /// The index of the last entry that was applied to the tables.
     pub applied: u64,
-    /// Who votes, by the newest membership it holds.
+    /// The voters of the newest membership that this master holds.
     pub voters: BTreeSet<MasterId>,
-    /// Who learns.
+    /// The learners of the newest membership that this master holds.
     pub learners: BTreeSet<MasterId>,
 }
 
-/// Reads how far they have come.
-pub fn extent(log: &Log<LogRecord>, state: &Tables) -> Result<Extent, ForceNewClusterError> {
+/// Reads the term, log positions and membership of a stopped master from its log and tables.
+///
+/// Fails with `Store` if the log cannot be read, and with `Unreadable` if stored data cannot be
+/// decoded.
+pub fn extent(log: &Log<LogRecord>, tables: &Tables) -> Result<Extent, ForceNewClusterError> {
     let unreadable = |what: &str| {
         let what = what.to_owned();
         move |cause: String| ForceNewClusterError::Unreadable { what, cause }
     };
+
     let vote: Option<Vote> =
         log.vote().map(|bytes| unpack(&bytes)).transpose().map_err(unreadable("the vote"))?;
     let committed: Option<LogId> = log
@@ -86,15 +89,18 @@ pub fn extent(log: &Log<LogRecord>, state: &Tables) -> Result<Extent, ForceNewCl
         .map(|bytes| unpack(&bytes))
         .transpose()
         .map_err(unreadable("the committed position"))?;
-    let held: Option<Membership> = state
+    let applied_membership: Option<Membership> = tables
         .membership()
         .map(|bytes| unpack(&bytes))
         .transpose()
         .map_err(unreadable("the membership"))?;
 
-    let mut membership = held.map(|held| held.membership().clone()).unwrap_or_default();
+    // Entries that are not applied yet may hold a newer membership.
+    let mut membership = applied_membership
+        .map(|applied_membership| applied_membership.membership().clone())
+        .unwrap_or_default();
     let mut last_stamp = LogicalTime::ZERO;
-    each(log, state.applied_index() + 1, |entry| {
+    each(log, tables.applied_index() + 1, |entry| {
         match &entry.payload {
             EntryPayload::Membership(newer) => membership = newer.clone(),
             EntryPayload::Normal(logged) => {
@@ -107,32 +113,33 @@ pub fn extent(log: &Log<LogRecord>, state: &Tables) -> Result<Extent, ForceNewCl
         Ok(())
     })?;
 
-    let last = end(log, state)?;
+    let last = end(log, tables)?;
     let ids = |ids: Vec<u64>| ids.into_iter().map(MasterId).collect();
     Ok(Extent {
         term: vote.map_or(0, |vote| vote.leader_id().term()),
         last: last.as_ref().map_or(0, LogId::index),
         last_term: last.as_ref().map_or(0, |last| last.committed_leader_id().term()),
         last_stamp,
-        committed: committed.map_or(0, |committed| committed.index()).max(state.applied_index()),
-        applied: state.applied_index(),
+        committed: committed.map_or(0, |committed| committed.index()).max(tables.applied_index()),
+        applied: tables.applied_index(),
         voters: ids(membership.voter_ids().collect()),
         learners: ids(membership.learner_ids().collect()),
     })
 }
 
-/// Position of the last entry that the log or the state holds.
-fn end(log: &Log<LogRecord>, state: &Tables) -> Result<Option<LogId>, ForceNewClusterError> {
+/// Returns the highest log id among the last log entry, the last purged entry and the last entry
+/// applied to the tables. Returns `None` if there never was an entry.
+fn end(log: &Log<LogRecord>, tables: &Tables) -> Result<Option<LogId>, ForceNewClusterError> {
     let unreadable =
         |cause| ForceNewClusterError::Unreadable { what: "the log's beginning".into(), cause };
     let last = log.last()?.map(|record| record.0.log_id);
     let purged =
         log.purged().map(|purged| unpack(&purged.position)).transpose().map_err(unreadable)?;
-    let applied = state.position().map(|bytes| unpack(&bytes)).transpose().map_err(unreadable)?;
+    let applied = tables.position().map(|bytes| unpack(&bytes)).transpose().map_err(unreadable)?;
     Ok([last, purged, applied].into_iter().flatten().max())
 }
 
-/// Visits every entry of the log from `from` on.
+/// Calls `visit` for every log entry from index `from` on, and stops at the first error.
 fn each(
     log: &Log<LogRecord>,
     from: u64,
@@ -149,8 +156,10 @@ fn each(
     }
 }
 
-/// Applies every entry of the log that `copy` has not applied, committed or not: what the log will
-/// have made once it is carried on.
+/// Applies all log entries that `copy` has not applied yet, whether they are committed or not.
+/// Afterwards `copy` shows the tables as they will be once a new cluster is forced from this log.
+///
+/// Fails if an entry cannot be read or applied.
 pub fn replay(log: &Log<LogRecord>, copy: &Tables) -> Result<(), ForceNewClusterError> {
     each(log, copy.applied_index() + 1, |entry| {
         copy.apply(&items(copy, std::slice::from_ref(entry))?)?;
@@ -158,64 +167,70 @@ pub fn replay(log: &Log<LogRecord>, copy: &Tables) -> Result<(), ForceNewCluster
     })
 }
 
-/// Begins a log behind what `state` holds, in a directory that has none.
-pub fn begin(log: &Log<LogRecord>, state: &Tables) -> Result<(), ForceNewClusterError> {
-    let position = state.position().ok_or_else(|| ForceNewClusterError::Unreadable {
+/// Makes `log` continue after the last entry applied to `tables`, by marking everything up to that
+/// entry as purged. Use it for a log that is empty or ends before that entry.
+///
+/// Fails with `Unreadable` if the tables have no log position, and with `Write` if the log cannot
+/// be written.
+pub fn begin(log: &Log<LogRecord>, tables: &Tables) -> Result<(), ForceNewClusterError> {
+    let position = tables.position().ok_or_else(|| ForceNewClusterError::Unreadable {
         what: "the position of the state".into(),
         cause: "it has none".into(),
     })?;
-    Ok(synced(|done| log.purge(state.applied_index(), position, done))?)
+    Ok(synced(|done| log.purge(tables.applied_index(), position, done))?)
 }
 
-/// Writes that `alone`, reached at `mesh`, is the only voter from here on, and behind it
-/// `force_new_cluster`. The index of the last entry.
+/// Appends a membership in which `sole_voter`, reachable at `mesh`, is the only voter, followed by
+/// the proposals in `force_new_cluster`. All are written in a new term. Returns the index of the
+/// last appended entry.
+///
+/// Fails if the stored Raft state cannot be read or decoded, or if the log cannot be written.
 pub fn carry_on(
     log: &Log<LogRecord>,
-    state: &Tables,
-    alone: MasterId,
+    tables: &Tables,
+    sole_voter: MasterId,
     mesh: &Address,
     force_new_cluster: Vec<Proposal>,
 ) -> Result<u64, ForceNewClusterError> {
-    let extent = extent(log, state)?;
+    // Move to a term that is higher than any that this master has seen.
+    let extent = extent(log, tables)?;
     let term = extent.term.max(extent.last_term) + 1;
-    synced(|done| log.save_vote(pack(&Vote::new(term, alone.0)), done))?;
+    synced(|done| log.save_vote(pack(&Vote::new(term, sole_voter.0)), done))?;
 
-    if log.last_index().or(log.purged().map(|purged| purged.index)).unwrap_or(0)
-        < state.applied_index()
-    {
-        // What a majority held was applied before this machine's own write of it was done: the log
-        // goes on behind it, as it does when a core starts.
-        begin(log, state)?;
+    let log_end = log.last_index().or(log.purged().map(|purged| purged.index)).unwrap_or(0);
+    if log_end < tables.applied_index() {
+        // Entries that a majority held were applied before this master had written them to its own
+        // log. Continue the log after them, as the Raft core does when it starts.
+        begin(log, tables)?;
     }
 
-    let leader = LeaderIdOf::<Types>::new(term, alone.0).to_committed();
-    let nodes = BTreeMap::from([(alone.0, openraft::impls::BasicNode::new(mesh.to_string()))]);
-    let membership =
-        openraft::Membership::new(vec![BTreeSet::from([alone.0])], nodes).map_err(|error| {
-            ForceNewClusterError::Unreadable {
-                what: "the new membership".into(),
-                cause: error.to_string(),
-            }
+    let leader = LeaderIdOf::<Types>::new(term, sole_voter.0).to_committed();
+    let nodes = BTreeMap::from([(sole_voter.0, openraft::impls::BasicNode::new(mesh.to_string()))]);
+    let membership = openraft::Membership::new(vec![BTreeSet::from([sole_voter.0])], nodes)
+        .map_err(|error| ForceNewClusterError::Unreadable {
+            what: "the new membership".into(),
+            cause: error.to_string(),
         })?;
 
-    let at = |offset| LogId::new(leader.clone(), extent.last + offset);
+    // Append everything in one call, so that a crash leaves all new entries or none.
+    let log_id_at = |offset| LogId::new(leader.clone(), extent.last + offset);
     let proposals =
         force_new_cluster.into_iter().map(|proposal| EntryPayload::Normal(Logged::new(proposal)));
     let payloads = std::iter::once(EntryPayload::Membership(membership)).chain(proposals);
     let entries: Vec<_> = payloads
         .zip(1_u64..)
-        .map(|(payload, offset)| LogRecord(Entry::new(at(offset), payload)))
+        .map(|(payload, offset)| LogRecord(Entry::new(log_id_at(offset), payload)))
         .collect();
     let last = extent.last + entries.len() as u64;
     synced(|done| log.append(entries, done))?;
     Ok(last)
 }
 
-/// Starts a write and waits, on this thread, until it is durable.
+/// Starts `write` with a completion callback, and blocks this thread until the write is durable.
 fn synced(write: impl FnOnce(Done)) -> std::io::Result<()> {
     let (sender, receiver) = mpsc::sync_channel(1);
     write(Box::new(move |result| {
-        // The receiver is right below.
+        // The send cannot fail, because this function waits on the receiver below.
         let _ = sender.send(result);
     }));
     receiver.recv().map_err(|_| std::io::Error::other("the log stopped"))?

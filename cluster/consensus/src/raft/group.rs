@@ -1,4 +1,7 @@
-//! A running member of the Raft group, behind an interface without openraft's types.
+//! This master's running member of the Raft group.
+//!
+//! [`Group`] starts openraft and offers writes, reads and membership changes without exposing
+//! openraft's types.
 
 use crate::mesh::Mesh;
 use crate::raft::batch::ProposalBatcher;
@@ -27,42 +30,45 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Entries that a snapshot leaves in the log, so that a master that was away for a moment needs no
-/// snapshot.
+/// The default number of entries that stay in the log after a snapshot covers them. They let a
+/// master that was briefly offline catch up without a snapshot.
 const LOG_KEEP: u64 = 2_000;
 
-/// Bytes of the log after which a snapshot is due: what a restart applies again, and what stands on
-/// the disk beside the state.
+/// The default log growth in bytes that triggers a snapshot. It bounds both the work of replaying
+/// the log at a restart and the disk space that the log takes in addition to the tables.
 const LOG_COMPACT_BYTES: u64 = 256 * 1024 * 1024;
 
-/// Bytes that a snapshot leaves in the log at most: minutes of an ordinary load.
+/// The default maximum size in bytes of the entries that stay in the log after a snapshot. It holds
+/// several minutes of ordinary load.
 const LOG_KEEP_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Shortest wait for a change. Every write that the core refuses changes its metrics as well: a
-/// caller that retries on every change would never rest while there is no quorum.
+/// The minimum time that [`Group::changed`] waits. Every write that the Raft core rejects also
+/// changes its metrics. Without this delay, a caller that retries on every change would spin while
+/// there is no quorum.
 const REST: Duration = Duration::from_millis(2);
 
-/// Timing and compaction of the group.
+/// The timing and log compaction settings of the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
-    /// Pause between heartbeats, in milliseconds. Also the limit of one append.
+    /// The interval between heartbeats, in milliseconds. It is also the timeout of one append.
     pub heartbeat_ms: u64,
-    /// Shortest silence of the leader before an election, in milliseconds.
+    /// The minimum election timeout, in milliseconds.
     pub election_ms_min: u64,
-    /// Longest silence of the leader before an election, in milliseconds.
+    /// The maximum election timeout, in milliseconds.
     pub election_ms_max: u64,
-    /// Entries between two snapshots.
+    /// The number of log entries between two snapshots.
     pub snapshot_entries: u64,
-    /// Entries that stay in the log below a snapshot.
+    /// The number of entries that stay in the log after a snapshot covers them.
     pub log_keep_entries: u64,
-    /// Bytes of entries after which a snapshot is due, however few they are.
+    /// The size in bytes of new log entries that triggers a snapshot, however few entries there
+    /// are.
     pub log_compact_bytes: u64,
-    /// Bytes of entries that stay in the log below a snapshot, at most.
+    /// The maximum size in bytes of the entries that stay in the log after a snapshot covers them.
     pub log_keep_bytes: u64,
 }
 
 impl Default for GroupConfig {
-    /// The profile `lan`.
+    /// Returns the settings of the `lan` timing profile.
     fn default() -> Self {
         Self {
             heartbeat_ms: 50,
@@ -77,34 +83,35 @@ impl Default for GroupConfig {
 }
 
 impl GroupConfig {
-    /// Takes the timing of a profile.
+    /// Sets the heartbeat interval and the election timeouts from a timing profile.
     pub fn follow(&mut self, timing: Timing) {
         let Timing { heartbeat_ms, election_ms_min, election_ms_max } = timing;
         *self = Self { heartbeat_ms, election_ms_min, election_ms_max, ..self.clone() };
     }
 
-    /// How long a contact to a majority counts: two elections.
+    /// Returns the lease, which is the time for which contact with a majority remains valid. It is
+    /// twice the maximum election timeout.
     pub fn lease(&self) -> Duration {
         Duration::from_millis(self.election_ms_max * 2)
     }
 }
 
-/// Why the group cannot be started or asked.
+/// An error from starting the Raft group or from a request to it.
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {
-    /// The core stopped. The process must end.
+    /// The Raft core has stopped. The process must exit.
     #[error("the Raft core stopped: {0}")]
     Stopped(String),
-    /// The configuration is impossible.
+    /// The configuration is invalid.
     #[error("the Raft timing is impossible: {0}")]
     Config(String),
-    /// This master does not lead (any more); that one may.
+    /// This master is not the leader. The value is the probable leader, if one is known.
     #[error("another master leads")]
     NotLeader(Option<MasterId>),
-    /// It is in the log of this master and may or may not be committed.
+    /// The proposal reached this master's log, and may or may not be committed.
     #[error("the outcome is unknown")]
     Unknown,
-    /// No majority answered.
+    /// No majority of the voters responded.
     #[error("no quorum")]
     NoQuorum,
     /// The membership cannot be changed now.
@@ -112,35 +119,35 @@ pub enum GroupError {
     Membership(String),
 }
 
-/// Who leads, as far as this member knows.
+/// This master's current view of the Raft group: the leader, the membership and log progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderState {
-    /// The leader, if there is one.
+    /// The leader, if one is known.
     pub leader: Option<MasterId>,
-    /// Whether it is this member.
+    /// Whether this master is the leader.
     pub is_self: bool,
-    /// Raft term.
+    /// The current Raft term.
     pub term: u64,
-    /// If this member leads: how long ago a majority last answered.
+    /// The time since a majority last responded. Only the leader has a value.
     pub quorum_age: Option<Duration>,
-    /// Newest index in this member's log.
+    /// The index of the last entry in this master's log.
     pub last_log: u64,
-    /// Newest index applied here.
+    /// The index of the last entry that this master has applied.
     pub applied: u64,
-    /// Voters of the newest membership.
+    /// The voters of the newest membership.
     pub voters: BTreeSet<MasterId>,
-    /// Learners of the newest membership.
+    /// The learners of the newest membership.
     pub learners: BTreeSet<MasterId>,
-    /// Whether the newest membership is the first half of a change: both the old and the new voters
-    /// have to agree.
+    /// Whether the newest membership is a joint configuration, in which both the old and the new
+    /// voters must agree.
     pub joint: bool,
-    /// If this member leads: the newest index each other member has.
+    /// The highest log index that each member is known to have. Empty unless this master leads.
     pub matched: BTreeMap<MasterId, Option<u64>>,
-    /// Set once the core has stopped.
+    /// The reason why the Raft core stopped, or `None` while it runs.
     pub stopped: Option<String>,
 }
 
-/// A running member. Cloning gives another handle.
+/// A handle to this master's running member of the Raft group. Clones share the same member.
 #[derive(Clone)]
 pub struct Group {
     pub(super) raft: Raft,
@@ -154,8 +161,12 @@ pub struct Group {
 }
 
 impl Group {
-    /// Starts the core over an open log and state. `service` answers the other masters; the mesh
-    /// server is given it.
+    /// Starts the Raft core on an open log and state machine.
+    ///
+    /// Returns the group and the service that handles Raft messages from other masters. The caller
+    /// must pass the service to the mesh server.
+    ///
+    /// Fails with `Config` if the timing is invalid, and with `Stopped` if the core cannot start.
     pub async fn start(
         id: MasterId,
         config: GroupConfig,
@@ -168,6 +179,7 @@ impl Group {
             .validate()
             .map_err(|error| GroupError::Config(error.to_string()))?;
 
+        // Connect the Raft core to the network, the log and the state machine.
         let meters = Arc::new(Meters::default());
         let network = NetworkFactory::new(
             Arc::clone(&mesh),
@@ -180,6 +192,8 @@ impl Group {
         let raft = Raft::new(id.0, Arc::new(raft_config), network, raft_log, machine.clone())
             .await
             .map_err(|error| GroupError::Stopped(error.to_string()))?;
+
+        // Start the tasks that follow the core's metrics and drive its timers.
         let leader_contact = Arc::new(LeaderContact::new(config.lease(), Arc::clone(&clock)));
         let metrics_view = MetricsView::follow(&raft);
         tokio::spawn(timers::run(
@@ -189,6 +203,7 @@ impl Group {
             Arc::clone(&clock),
         ));
 
+        // Elections are off until the restart guard finds it safe for this master to vote.
         let guard = RestartGuard::start(
             &raft,
             metrics_view.clone(),
@@ -224,7 +239,11 @@ impl Group {
         ))
     }
 
-    /// Makes this member the first of a new group. Harmless on a member of a group.
+    /// Initializes a new Raft group with this master, reachable at `mesh`, as its only member. Does
+    /// nothing if this master already belongs to a group.
+    ///
+    /// Fails with `Membership` if openraft refuses the initialization, and with `Stopped` if the
+    /// Raft core has stopped.
     pub async fn bootstrap(&self, id: MasterId, mesh: &Address) -> Result<(), GroupError> {
         if self
             .raft
@@ -242,8 +261,11 @@ impl Group {
             .map_err(|error| GroupError::Membership(error.to_string()))
     }
 
-    /// Writes a proposal, if this member leads; returns once it is committed and applied here.
-    /// `bulk` lets others go first.
+    /// Appends a proposal to the log, and returns once it is committed and applied on this master.
+    /// If `bulk` is set, other proposals may overtake it.
+    ///
+    /// Fails with `NotLeader` if this master does not lead, with `Unknown` if the proposal may or
+    /// may not be committed, and with `Stopped` if the Raft core has stopped.
     pub async fn write(&self, proposal: Proposal, bulk: bool) -> Result<Written, GroupError> {
         if planted::is(Planted::FanOutBeforeCommit) && self.leading().is_self {
             self.machine.announce(&proposal);
@@ -251,7 +273,9 @@ impl Group {
         self.batcher.write(Logged::new(proposal), bulk).await
     }
 
-    /// A no-op round trip through the Raft core, as a health check.
+    /// Checks that the Raft core responds, by sending it a request that does nothing.
+    ///
+    /// Fails with `Stopped` if the core has stopped.
     pub async fn pulse(&self) -> Result<(), GroupError> {
         self.raft
             .with_raft_state(|_| ())
@@ -259,8 +283,11 @@ impl Group {
             .map_err(|error| GroupError::Stopped(error.to_string()))
     }
 
-    /// ReadIndex, if this member leads: an index at or above everything that was acknowledged
-    /// before the call.
+    /// Runs Raft's ReadIndex protocol. The returned index is at or above that of every write that
+    /// was acknowledged before this call.
+    ///
+    /// Fails with `NotLeader` if this master does not lead, with `NoQuorum` if no majority confirms
+    /// its leadership, and with `Stopped` if the Raft core has stopped.
     pub async fn read_index(&self) -> Result<LogIndex, GroupError> {
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read, _)) => Ok(LogIndex(read.index())),
@@ -274,7 +301,10 @@ impl Group {
         }
     }
 
-    /// Adds a learner that is reached at `mesh`; returns at once, replication goes on by itself.
+    /// Adds the master `id`, reachable at `mesh`, as a learner. Does not wait for it to catch up.
+    ///
+    /// Fails with `Membership` if the change is refused, for example because this master does not
+    /// lead.
     pub async fn add_learner(&self, id: MasterId, mesh: &Address) -> Result<(), GroupError> {
         let added = self
             .raft
@@ -283,42 +313,54 @@ impl Group {
         added.map(drop).map_err(|error| GroupError::Membership(error.to_string()))
     }
 
-    /// Makes exactly `voters` vote, in one step; any other former voter stays as a learner. Each
-    /// new one must be a learner.
+    /// Replaces the set of voters with `voters` in one membership change. Former voters stay as
+    /// learners.
+    ///
+    /// Fails with `Membership` if the change is refused, for example because a new voter is not a
+    /// learner yet.
     pub async fn set_voters(&self, voters: BTreeSet<MasterId>) -> Result<(), GroupError> {
         let change = ChangeMembers::ReplaceAllVoters(voters.into_iter().map(|id| id.0).collect());
         let changed = self.raft.change_membership(change, true).await;
         changed.map(drop).map_err(|error| GroupError::Membership(error.to_string()))
     }
 
-    /// Finishes a change of the voters whose leader died between its two entries.
+    /// Completes a membership change that is stuck in the joint configuration, because its leader
+    /// died between the change's two log entries.
+    ///
+    /// Fails with `Membership` if the change is refused.
     pub async fn settle_voters(&self) -> Result<(), GroupError> {
         let changed =
             self.raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await;
         changed.map(drop).map_err(|error| GroupError::Membership(error.to_string()))
     }
 
-    /// Makes a learner a voter.
+    /// Makes the learner `id` a voter.
+    ///
+    /// Fails with `Membership` if the change is refused.
     pub async fn promote(&self, id: MasterId) -> Result<(), GroupError> {
         let change = ChangeMembers::AddVoterIds(BTreeSet::from([id.0]));
         let changed = self.raft.change_membership(change, true).await;
         changed.map(drop).map_err(|error| GroupError::Membership(error.to_string()))
     }
 
-    /// Takes a member out of the group, whether it votes or not. Not this member while it leads.
+    /// Removes a voter or a learner from the group. The leader must not use this to remove itself.
+    ///
+    /// Fails with `Membership` if the change is refused.
     pub async fn remove(&self, id: MasterId) -> Result<(), GroupError> {
-        let gone = BTreeSet::from([id.0]);
-        let votes = self.leader_state().voters.contains(&id);
-        let change = if votes {
-            ChangeMembers::RemoveVoters(gone)
+        let removed = BTreeSet::from([id.0]);
+        let is_voter = self.leader_state().voters.contains(&id);
+        let change = if is_voter {
+            ChangeMembers::RemoveVoters(removed)
         } else {
-            ChangeMembers::RemoveNodes(gone)
+            ChangeMembers::RemoveNodes(removed)
         };
         let changed = self.raft.change_membership(change, false).await;
         changed.map(drop).map_err(|error| GroupError::Membership(error.to_string()))
     }
 
-    /// Asks `to` to lead instead of this member.
+    /// Starts to transfer leadership from this master to `to`, without waiting for the result.
+    ///
+    /// Fails with `Stopped` if the Raft core has stopped.
     pub async fn transfer(&self, to: MasterId) -> Result<(), GroupError> {
         self.raft
             .trigger()
@@ -327,22 +369,25 @@ impl Group {
             .map_err(|error| GroupError::Stopped(error.to_string()))
     }
 
-    /// Takes a snapshot soon.
+    /// Triggers a snapshot, without waiting for it.
+    ///
+    /// Fails with `Stopped` if the Raft core has stopped.
     pub async fn snapshot(&self) -> Result<(), GroupError> {
         self.raft.trigger().snapshot().await.map_err(|error| GroupError::Stopped(error.to_string()))
     }
 
-    /// Who leads now, in short: every proposal and every ping asks this, so it takes no lock.
+    /// Returns a short summary of the current leadership. It takes no lock, because it is called
+    /// for every proposal and every ping.
     pub fn leading(&self) -> Leading {
         self.metrics_view.leading()
     }
 
-    /// Why the core has stopped, once it has.
+    /// Returns the reason why the Raft core stopped, or `None` while it runs.
     pub fn stopped(&self) -> Option<String> {
         self.metrics_view.metrics().running_state.as_ref().err().map(ToString::to_string)
     }
 
-    /// Who leads now, and how the group stands.
+    /// Returns this master's current view of the leader, the membership and log progress.
     pub fn leader_state(&self) -> LeaderState {
         let metrics = self.metrics_view.metrics();
         let Leading { leader, is_self, term, quorum_age, .. } = Leading::of(&metrics);
@@ -367,58 +412,64 @@ impl Group {
         }
     }
 
-    /// Waits until something about [`Group::leader_state`] changed, at most `within` and at least
-    /// [`REST`].
+    /// Waits until [`Group::leader_state`] changes, or at most for `within`. Even after a change,
+    /// it waits for the shorter of [`CHANGE_WAIT_MIN`] and `within`, so that retry loops do not
+    /// spin.
     pub async fn changed(&self, within: Duration) {
         let changed = self.metrics_view.changed();
-        let rest = REST.min(within);
-        tokio::time::sleep(rest).await;
-        let _ = tokio::time::timeout(within.saturating_sub(rest), changed).await;
+        let min_wait = REST.min(within);
+        tokio::time::sleep(min_wait).await;
+        let _ = tokio::time::timeout(within.saturating_sub(min_wait), changed).await;
     }
 
-    /// Changes with the leader and the term, and when the core stops. Closed once the core is gone.
+    /// Returns a receiver that is notified when the leader or the term changes, and when the Raft
+    /// core stops. The channel closes once the core is gone.
     pub fn leader_changes(&self) -> watch::Receiver<()> {
         self.metrics_view.leader_changes()
     }
 
-    /// When a leader was heard.
+    /// Returns the time of the last message from a leader, and the start of the current period of
+    /// uninterrupted contact.
     pub fn heard(&self) -> Heard {
         self.leader_contact.heard()
     }
 
-    /// Since when a leader has been heard without a gap; zero if none ever was. Changes with the
-    /// end of each gap.
+    /// Returns a receiver for the monotonic time since which contact with a leader has been
+    /// uninterrupted. The value is zero before the first contact, and changes whenever contact
+    /// resumes after a gap.
     pub fn heard_since(&self) -> watch::Receiver<Duration> {
         self.leader_contact.since()
     }
 
-    /// Until when this member's copy was current at least, by what its leader says and what is
-    /// applied here; `None` while no leader has said so since the last gap.
+    /// Returns the latest monotonic time at which this master's tables are known to have been up to
+    /// date. That is when a leader last reported a commit index that this master has now applied.
+    ///
+    /// Returns `None` if there has been no such report since the last gap in contact.
     pub fn current(&self) -> Option<Duration> {
         self.leader_contact.current(self.machine.tables().applied_index())
     }
 
-    /// What its traffic is measured by.
+    /// Returns the metrics of the Raft traffic between this master and its peers.
     pub fn meters(&self) -> &Meters {
         &self.meters
     }
 
-    /// The state machine.
+    /// Returns the state machine.
     pub fn machine(&self) -> &Machine {
         &self.machine
     }
 
-    /// How the log and the tables keep up with what is written to them.
+    /// Returns how well the log and the tables keep up with writes, labelled `log` and `state`.
     pub fn pressures(&self) -> [(&'static str, Pressure); 2] {
         [("log", self.log.pressure()), ("state", self.machine.tables().pressure())]
     }
 
-    /// The configuration it runs with.
+    /// Returns the configuration with which the group was started.
     pub fn config(&self) -> &GroupConfig {
         &self.config
     }
 
-    /// Stops the core.
+    /// Stops the Raft core, and logs an error if the shutdown is not clean.
     pub async fn stop(&self) {
         if let Err(error) = self.raft.shutdown().await {
             tracing::error!(%error, "the Raft core did not stop in order");
@@ -426,6 +477,7 @@ impl Group {
     }
 }
 
+/// Translates the group's settings into openraft's configuration.
 fn raft_config(config: &GroupConfig) -> Config {
     Config {
         cluster_name: "saltern".into(),
@@ -434,11 +486,11 @@ fn raft_config(config: &GroupConfig) -> Config {
         election_timeout_max: config.election_ms_max,
         // The restart guard switches elections on.
         enable_elect: false,
-        // A follower that was put back to an older copy gets its entries again; the restart guard
-        // holds its vote meanwhile.
+        // A follower that was restored from an older copy of its data receives its entries again.
+        // The restart guard keeps it from voting meanwhile.
         allow_log_reversion: Some(true),
         enable_pre_vote: Some(true),
-        // Without it a partial partition can leave the cluster without a leader.
+        // Without these probes, a partial partition can leave the cluster without a leader.
         quorum_loss_probe_interval: Some(config.election_ms_max * 2),
         install_snapshot_timeout: 600_000,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
@@ -446,14 +498,14 @@ fn raft_config(config: &GroupConfig) -> Config {
         // A follower that lags by less than this catches up from the log.
         replication_lag_threshold: config.snapshot_entries * 2,
         max_payload_entries: 256,
-        // A leader sends entries while it writes them. One that died in between and led on in its
-        // old term would give the same positions to other entries than its followers hold, and no
-        // member could tell: it has to win a new term.
+        // A restarted leader must win a new term. A leader sends entries while it is still writing
+        // them. If it crashed in between and resumed its old term, it could reuse indexes that its
+        // followers hold with different entries, and no member would notice.
         enable_leader_restore: Some(false),
-        // The core waits where there is no room, and hears no heartbeat meanwhile. A word to the
-        // state is a few dozen bytes: the entries stay in the log.
+        // The core blocks while this channel is full, and handles no heartbeats meanwhile. A large
+        // channel is cheap: each message is a few dozen bytes, as the entries stay in the log.
         state_machine_channel_size: Some(65_536),
-        // A log that is kept short is purged as often as snapshots are made.
+        // With frequent snapshots, purge the log as often as a snapshot is taken.
         purge_batch_size: config.snapshot_entries.clamp(1, 256),
         ..Config::default()
     }

@@ -1,13 +1,18 @@
-//! What this member hears of its leader: that it lives, and what it had committed when it said so.
+//! Tracks when this master last received a message from the leader, and how recently its copy of
+//! the tables was up to date.
+//!
+//! Each message from the leader carries a commit index. A note records that index with the
+//! message's arrival time. Once the index is applied here, the copy is known to have been up to
+//! date at that time.
 //!
 //! ```text
 //!   heartbeat at t, "committed up to c" ──▶ (c, t) ──▶ applied ≥ c: this copy was current at t
 //! ```
 //!
-//! **Invariants.** Only what a leader says of entries of its own term is noted: a leader that has
-//! committed none yet may know less than its predecessor acknowledged. Notes are forgotten with
-//! every gap in what is heard, because what is read after one may be old. Dropping a note makes the
-//! copy look older, never younger.
+//! A note is taken only if the leader has committed an entry of its own term. Before that, its
+//! commit index may be lower than what its predecessor acknowledged. All notes are discarded after
+//! a gap in contact, because messages that are read after a gap may be old. Dropping a note is
+//! safe, as it can only make the copy look older.
 
 use parking_lot::Mutex;
 use saltern_wire::cast;
@@ -18,51 +23,56 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Notes that are kept of one lease.
+/// The approximate number of commit notes that are retained per lease period. Notes that arrive
+/// more often are merged.
 const NOTES_A_LEASE: u32 = 16;
 
-/// Notes that are kept. Older ones matter only to a member that has applied nothing new for all of
-/// them.
+/// The maximum number of commit notes that are retained. An older note matters only to a master
+/// that has applied none of the retained commit indexes.
 const NOTES_MAX: usize = 64;
 
-/// When a leader was heard, in this process's monotonic time; zero if never.
+/// The times at which messages from a leader were received, on this process's monotonic clock. Both
+/// are zero if there never was such a message.
 ///
-/// What is heard may be old: a frozen process reads what was sent to it before, and a link that was
-/// cut delivers what it kept. Without a gap nothing is older than the silence that makes one.
+/// A message may be old when it is received. A process that was frozen reads what was sent earlier,
+/// and a link that was cut delivers what it buffered. Both cause a gap in contact. While there is
+/// no gap, no message is older than the silence that would count as a gap.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Heard {
-    /// Last.
+    /// The time of the most recent message.
     pub at: Duration,
-    /// First, after the last gap.
+    /// The time of the first message after the most recent gap in contact.
     pub since: Duration,
 }
 
-/// What a leader said, and when that came in. The core may take it much later, while it waits for a
-/// disk.
+/// The commit index in a message from the leader, with the message's arrival time. The Raft core
+/// may process the message much later if it is waiting for the disk.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Word {
-    /// Up to where it had committed; `None` if it had committed nothing in its own term yet.
+    /// The leader's commit index, or `None` if it has not yet committed an entry of its own term.
     committed: Option<u64>,
+    /// The monotonic time at which the message arrived.
     at: Duration,
 }
 
-/// Tracks contact with the leader. Updated by the receiving side of Raft's messages, asked by every
-/// session.
+/// A record of this master's contact with the leader.
 ///
-/// The writer never waits for readers, except at the end of a gap.
+/// The handlers of incoming Raft messages update it, and every minion session reads it. An update
+/// never waits for readers, except when contact resumes after a gap.
 pub struct LeaderContact {
-    /// [`Heard::at`], in nanoseconds.
+    /// The monotonic time of the most recent message from a leader, in nanoseconds.
     at: AtomicU64,
-    /// [`Heard::since`].
+    /// The monotonic time of the first message after the most recent gap in contact.
     since: watch::Sender<Duration>,
+    /// The commit indexes that the leader has reported since the most recent gap.
     told: Mutex<CommitNotes>,
-    /// How long a silence is no gap.
+    /// The length of silence from the leader that counts as a gap in contact.
     silence_max: Duration,
     clock: Arc<dyn Clock>,
 }
 
 impl LeaderContact {
-    /// No leader was heard yet.
+    /// Creates a record with no contact yet. A silence of `silence_max` or longer counts as a gap.
     pub(super) fn new(silence_max: Duration, clock: Arc<dyn Clock>) -> Self {
         Self {
             at: AtomicU64::new(0),
@@ -73,79 +83,89 @@ impl LeaderContact {
         }
     }
 
-    /// What a leader says that has just come in; it is heard once the core has taken it.
+    /// Stamps the commit index of a newly arrived leader message with the current time. The caller
+    /// records the result as contact once the Raft core has accepted the message.
     pub(super) fn word(&self, committed: Option<u64>) -> Word {
         Word { committed, at: self.clock.monotonic() }
     }
 
-    /// A leader is heard.
-    pub(super) fn hear(&self, word: Word) {
+    /// Records contact with the leader, and notes the commit index in `report`. If the contact ends
+    /// a gap, all earlier notes are discarded.
+    pub(super) fn hear(&self, report: Word) {
         let now = self.clock.monotonic();
 
-        // A note that is dropped because a reader holds the lock makes the copy look older for a
-        // moment.
-        let mut told = self.told.try_lock();
+        // Do not wait for a reader that holds the lock. Skipping one note only makes the copy look
+        // older for a moment.
+        let mut notes = self.told.try_lock();
         if self.is_gap(now) {
-            let told = told.get_or_insert_with(|| self.told.lock());
-            // Another stream may have ended it meanwhile.
+            let notes = notes.get_or_insert_with(|| self.told.lock());
+            // Check again under the lock, because another stream may have ended the gap meanwhile.
             if self.is_gap(now) {
-                told.forget();
-                // Before the time: a reader that sees the new time takes nothing for fresh that was
-                // read before the gap.
+                notes.forget();
+                // Update `since` before the contact time below. A reader that sees the new contact
+                // time then cannot mistake data from before the gap for fresh data.
                 self.since.send_replace(now);
             }
         }
 
         self.at.fetch_max(cast::nanos(now), Ordering::AcqRel);
-        if let (Some(mut told), Some(committed)) = (told, word.committed) {
-            told.note(committed, word.at, self.silence_max / NOTES_A_LEASE);
+        if let (Some(mut notes), Some(committed)) = (notes, report.committed) {
+            notes.note(committed, report.at, self.silence_max / NOTES_A_LEASE);
         }
     }
 
-    /// Whether a message from a leader at `now` ends too long a silence.
+    /// Returns whether a leader message at `now` is the first ever, or the first after a gap.
     fn is_gap(&self, now: Duration) -> bool {
         let at = self.at();
         at.is_zero() || now.saturating_sub(at) >= self.silence_max
     }
 
+    /// Returns the monotonic time of the most recent leader message, or zero if there was none.
     fn at(&self) -> Duration {
         Duration::from_nanos(self.at.load(Ordering::Acquire))
     }
 
-    /// When a leader was heard.
+    /// Returns the time of the last leader message, and the start of the current period of
+    /// uninterrupted contact.
     pub(super) fn heard(&self) -> Heard {
-        // In this order: the beginning may be newer than the time, which makes nothing younger.
+        // Read the contact time first. `since` may then be the newer value, which cannot make any
+        // data look fresher than it is.
         let at = self.at();
         Heard { at, since: *self.since.borrow() }
     }
 
-    /// Follows [`Heard::since`].
+    /// Returns a receiver for the start time of the current period of uninterrupted contact.
     pub(super) fn since(&self) -> watch::Receiver<Duration> {
         self.since.subscribe()
     }
 
-    /// Until when a copy that has applied up to `applied` was current at least, if that is known.
+    /// Returns the latest monotonic time at which tables that are applied up to index `applied` are
+    /// known to have been up to date. Returns `None` if no retained note shows such a time.
     pub(super) fn current(&self, applied: u64) -> Option<Duration> {
         self.told.lock().current(applied)
     }
 }
 
-/// A leader's words, oldest first: an index that it had committed, and when it was heard saying so.
+/// The commit indexes that the leader has reported, each with the arrival time of its report,
+/// oldest first.
 #[derive(Debug, Default)]
 struct CommitNotes {
     notes: VecDeque<(u64, Duration)>,
 }
 
 impl CommitNotes {
-    /// At `at` a leader said that it had committed up to `committed`. Notes closer together than
-    /// `apart` become one.
-    fn note(&mut self, committed: u64, at: Duration, apart: Duration) {
-        let before = self.notes.len().checked_sub(2).map(|place| self.notes[place]);
+    /// Notes that a leader reported the commit index `committed` at time `at`. Notes that are less
+    /// than `min_spacing` apart are merged.
+    fn note(&mut self, committed: u64, at: Duration, min_spacing: Duration) {
+        let second_last = self.notes.len().checked_sub(2).map(|index| self.notes[index]);
         match self.notes.back_mut() {
-            // Heartbeats and entries have connections of their own, and may overtake each other.
+            // Ignore a report that was overtaken. Heartbeats and entries use separate connections.
             Some(last) if at < last.1 => {}
             Some(last) if committed <= last.0 => last.1 = at,
-            Some(last) if before.is_some_and(|before| at.saturating_sub(before.1) < apart) => {
+            Some(last)
+                if second_last
+                    .is_some_and(|second_last| at.saturating_sub(second_last.1) < min_spacing) =>
+            {
                 *last = (committed, at)
             }
             _ => {
@@ -157,14 +177,15 @@ impl CommitNotes {
         }
     }
 
-    /// Forgets everything: what follows is heard after a gap.
+    /// Discards all notes. This is called when contact resumes after a gap.
     fn forget(&mut self) {
         self.notes.clear();
     }
 
-    /// Until when a copy that has applied up to `applied` was current, if that is known.
+    /// Returns the time of the newest note whose commit index is at most `applied`, or `None` if
+    /// there is no such note. Discards the notes before it.
     fn current(&mut self, applied: u64) -> Option<Duration> {
-        // What a newer note says of this copy is said of it for ever.
+        // The applied index never decreases, so a note is obsolete once the next one is applied.
         while self.notes.get(1).is_some_and(|(committed, _)| *committed <= applied) {
             self.notes.pop_front();
         }
@@ -185,51 +206,51 @@ mod tests {
 
     #[test]
     fn a_copy_is_as_young_as_the_newest_words_that_it_has_applied() {
-        let mut told = CommitNotes::default();
-        assert_eq!(told.current(7), None, "no leader was heard");
-        told.note(10, at(100), APART);
-        told.note(20, at(150), APART);
-        told.note(30, at(200), APART);
-        assert_eq!(told.current(9), None);
-        assert_eq!(told.current(10), Some(at(100)));
-        assert_eq!(told.current(29), Some(at(150)));
+        let mut notes = CommitNotes::default();
+        assert_eq!(notes.current(7), None, "no leader was heard");
+        notes.note(10, at(100), APART);
+        notes.note(20, at(150), APART);
+        notes.note(30, at(200), APART);
+        assert_eq!(notes.current(9), None);
+        assert_eq!(notes.current(10), Some(at(100)));
+        assert_eq!(notes.current(29), Some(at(150)));
 
-        told.note(30, at(250), APART);
-        assert_eq!(told.current(30), Some(at(250)), "nothing was committed in between");
-        told.forget();
-        assert_eq!(told.current(30), None);
+        notes.note(30, at(250), APART);
+        assert_eq!(notes.current(30), Some(at(250)), "nothing was committed in between");
+        notes.forget();
+        assert_eq!(notes.current(30), None);
     }
 
     #[test]
     fn replication_that_stands_still_makes_the_copy_old_while_heartbeats_go_on() {
-        let mut told = CommitNotes::default();
-        told.note(10, at(0), APART);
-        assert_eq!(told.current(10), Some(at(0)));
+        let mut notes = CommitNotes::default();
+        notes.note(10, at(0), APART);
+        assert_eq!(notes.current(10), Some(at(0)));
 
         for beat in 1..1_000 {
-            told.note(10 + beat, at(beat * 50), APART);
-            assert_eq!(told.current(10), (beat < 64).then_some(at(0)));
+            notes.note(10 + beat, at(beat * 50), APART);
+            assert_eq!(notes.current(10), (beat < 64).then_some(at(0)));
         }
-        assert_eq!(told.current(1_009), Some(at(999 * 50)));
+        assert_eq!(notes.current(1_009), Some(at(999 * 50)));
     }
 
     #[test]
     fn what_was_overtaken_makes_nothing_younger() {
-        let mut told = CommitNotes::default();
-        told.note(20, at(150), APART);
-        told.note(10, at(200), APART);
-        assert_eq!(told.current(10), None, "20 was committed before");
-        told.note(30, at(120), APART);
-        assert_eq!(told.current(20), Some(at(200)), "nothing newer was committed by then");
+        let mut notes = CommitNotes::default();
+        notes.note(20, at(150), APART);
+        notes.note(10, at(200), APART);
+        assert_eq!(notes.current(10), None, "20 was committed before");
+        notes.note(30, at(120), APART);
+        assert_eq!(notes.current(20), Some(at(200)), "nothing newer was committed by then");
     }
 
     #[test]
     fn words_in_quick_succession_do_not_hide_how_far_it_is() {
-        let mut told = CommitNotes::default();
+        let mut notes = CommitNotes::default();
         for (index, now) in (0..10_000_u64).enumerate() {
-            told.note(index as u64, at(now), APART);
+            notes.note(index as u64, at(now), APART);
         }
-        let behind = told.current(9_900).expect("it is within what is kept");
+        let behind = notes.current(9_900).expect("it is within what is kept");
         assert!(behind >= at(9_860) && behind <= at(9_900), "{behind:?}");
     }
 

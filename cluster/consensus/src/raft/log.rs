@@ -1,4 +1,4 @@
-//! openraft's view of [`saltern_store::Log`].
+//! Implements openraft's log storage traits on top of [`saltern_store::Log`].
 
 use crate::raft::machine::{DiskWork, logged};
 use crate::raft::types::{Entry, LogId, LogRecord, Types, Vote, pack, unpack};
@@ -13,11 +13,11 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 
-/// Most bytes of entries that are read for one append message, well below the limit of a mesh
-/// message.
+/// The maximum number of bytes of entries that are read for one append message. It is well below
+/// the size limit of a mesh message.
 const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The log of this master.
+/// This master's Raft log, in the form that openraft requires.
 #[derive(Clone)]
 pub struct RaftLog {
     log: Log<LogRecord>,
@@ -30,8 +30,10 @@ impl RaftLog {
         Self { log, disk_work }
     }
 
-    /// As many entries as fit one message. Another thread reads the disk: the group's has
-    /// heartbeats to send.
+    /// Reads as many entries of the range `start..end` as fit into one append message.
+    ///
+    /// Entries that are not cached are read on another thread, so that the Raft thread remains free
+    /// to send heartbeats.
     async fn read_piece(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let log = self.clone();
         let read = move || log.read(start..end, Some(READ_BYTES_MAX));
@@ -49,7 +51,7 @@ impl RaftLog {
     }
 }
 
-/// Where a range starts, and the first index behind it.
+/// Converts `range` into an inclusive start index and an exclusive end index.
 fn ends(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(at) => *at,
@@ -64,7 +66,7 @@ fn ends(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (start, end)
 }
 
-/// A storage error on its way to openraft, which stops its core for it.
+/// Converts a storage error into an `io::Error`, on which openraft stops its core.
 fn fatal(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(error.to_string())
 }
@@ -75,11 +77,11 @@ fn read_packed<T: serde::Serialize + serde::de::DeserializeOwned>(
     bytes.map(|bytes| unpack(&bytes).map_err(fatal)).transpose()
 }
 
-/// Starts a write and waits until it is durable.
+/// Starts `write` with a completion callback, and waits until the write is durable.
 async fn synced(write: impl FnOnce(Done)) -> io::Result<()> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     write(Box::new(move |result| {
-        // The receiver may be gone: the core is stopping.
+        // The receiver is gone if the Raft core is stopping.
         let _ = sender.send(result);
     }));
     receiver.await.map_err(|_| fatal("the log stopped"))?
@@ -93,7 +95,8 @@ impl RaftLogReader<Types> for RaftLog {
         self.read(range, None)
     }
 
-    /// Piece by piece: what a master that was away has to apply may be larger than its memory.
+    /// Streams the entries in `range`, reading them in chunks. The backlog of a master that was
+    /// offline may be larger than its memory.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -102,22 +105,22 @@ impl RaftLogReader<Types> for RaftLog {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = ends(&range);
-        let pieces =
+        let chunks =
             futures::stream::try_unfold((self.clone(), start), move |(log, start)| async move {
                 if start >= end {
                     return Ok(None);
                 }
 
-                let piece = log.read_piece(start, end).await?;
+                let chunk = log.read_piece(start, end).await?;
 
-                // The reader finds less than was asked for, and stops.
-                let next = piece.last().map_or(end, |entry| entry.log_id.index() + 1);
+                // An empty chunk means that the log ends before `end`, so end the stream.
+                let next = chunk.last().map_or(end, |entry| entry.log_id.index() + 1);
                 Ok::<_, io::Error>(Some((
-                    futures::stream::iter(piece.into_iter().map(Ok)),
+                    futures::stream::iter(chunk.into_iter().map(Ok)),
                     (log, next),
                 )))
             });
-        Box::pin(pieces.try_flatten())
+        Box::pin(chunks.try_flatten())
     }
 
     async fn limited_get_log_entries(
@@ -177,14 +180,14 @@ impl RaftLogStorage<Types> for RaftLog {
         I::IntoIter: OptionalSend,
     {
         let records: Vec<LogRecord> = entries.into_iter().map(LogRecord).collect();
-        let marks: Vec<_> =
+        let flush_signals: Vec<_> =
             records.iter().filter_map(|record| logged(&record.0)?.take_mark()).collect();
         let done = move |result| {
             callback.io_completed(result);
-            for mark in marks {
-                // The one who waits for it may have gone; a log that failed stops the core by its
-                // own result.
-                let _ = mark.send(());
+            for signal in flush_signals {
+                // The batcher may have stopped waiting. A failed write needs no report here,
+                // because the callback above stops the core.
+                let _ = signal.send(());
             }
         };
 
@@ -197,7 +200,8 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        // The core goes on meanwhile. What it writes next comes after this, and fails if this did.
+        // Do not make the core wait. Later writes are ordered after the purge, and fail if it
+        // failed.
         self.log.purge(upto.index(), pack(&upto), Box::new(|_| ()));
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! openraft's view of [`saltern_store::Tables`]: applies what is committed, and builds and installs
-//! snapshots.
+//! Implements openraft's state machine on top of [`saltern_store::Tables`]. It applies committed
+//! entries, and builds and installs snapshots.
 
 use crate::raft::subscribers::{Filter, LAG_MAX, Observer, Subscribers};
 use crate::raft::types::{
@@ -23,37 +23,39 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{broadcast, watch};
 
-/// Entries that one batch carries into the state. What is ready goes together; nothing waits to
-/// fill it.
+/// The maximum number of entries that are applied to the tables in one batch. A batch takes the
+/// entries that are ready, and never waits for more.
 const APPLY_BATCH_MAX: usize = 256;
 
-/// Pause before a snapshot for which there was no room is tried again: room is looked at as often.
+/// The delay before retrying a snapshot that failed for lack of disk space or file descriptors.
+/// Free disk space is measured at the same interval.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(5);
 
-/// Bytes of entries that one batch carries into the state: readers wait for a batch, so it takes
-/// milliseconds.
+/// The maximum number of bytes of entries that are applied in one batch. Readers of the tables wait
+/// while a batch is applied, so it should take only milliseconds.
 const APPLY_BYTES_MAX: usize = 1024 * 1024;
 
-/// Bytes of entries that are applied faster than a thread of their own is woken.
+/// The size in bytes up to which applying a batch of entries takes less time than waking the
+/// dedicated apply thread.
 const SHORT_BYTES_MAX: usize = 4 * 1024;
 
-/// Where long disk work runs.
+/// The threads on which slow disk work runs, so that it does not block Raft.
 #[derive(Debug, Clone)]
 pub enum DiskWork {
-    /// On blocking threads: production.
+    /// Blocking threads. This is used in production.
     Threads {
-        /// The process's own runtime.
+        /// The main runtime of the process.
         common: Handle,
-        /// A runtime with one blocking thread, which applies entries. Threads in turn would each
-        /// free what the last one allocated.
+        /// A runtime with a single blocking thread, which applies log entries. With several threads
+        /// taking turns, each would free memory that another one allocated.
         apply: Handle,
     },
-    /// In place: the simulation, which has one thread.
+    /// The caller's own thread. This is used by the simulation, which is single-threaded.
     InPlace,
 }
 
 impl DiskWork {
-    /// The runtime whose threads bear long work, if there is one beside the group's.
+    /// Returns the main runtime, whose threads run slow work, or `None` if work runs in place.
     pub fn runtime(&self) -> Option<&Handle> {
         match self {
             Self::Threads { common, .. } => Some(common),
@@ -61,7 +63,9 @@ impl DiskWork {
         }
     }
 
-    /// Runs `work` and waits for it.
+    /// Runs the blocking function `work` and returns its result.
+    ///
+    /// Fails if `work` panics on a blocking thread, or if the runtime is shutting down.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -74,7 +78,7 @@ impl DiskWork {
         }
     }
 
-    /// Runs `work` on the thread that applies entries.
+    /// Runs `work` on the thread that applies log entries, and returns its result.
     async fn run_apply<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -87,8 +91,8 @@ impl DiskWork {
         }
     }
 
-    /// Runs `work` that takes a moment on a worker of the common runtime, where the tasks that it
-    /// wakes go on without a hand-over.
+    /// Runs brief `work` on a worker thread of the main runtime, and returns its result. Tasks that
+    /// `work` wakes can then continue on the same thread.
     async fn run_short<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -102,7 +106,8 @@ impl DiskWork {
     }
 }
 
-/// The state of this master, as openraft drives it.
+/// This master's Raft state machine. It applies committed entries to the tables, notifies
+/// subscribers and manages snapshots.
 #[derive(Clone)]
 pub struct Machine {
     state: Arc<Tables>,
@@ -110,21 +115,21 @@ pub struct Machine {
     disk_work: DiskWork,
     space: Space,
     subscribers: Arc<Subscribers>,
-    /// Index of the newest applied entry.
+    /// The index of the last applied entry.
     applied: watch::Sender<u64>,
 }
 
 impl Machine {
-    /// Over an open state.
+    /// Creates a state machine on top of open tables.
     pub fn new(
-        state: Arc<Tables>,
+        tables: Arc<Tables>,
         snapshots: Arc<Snapshots>,
         disk_work: DiskWork,
         space: Space,
     ) -> Self {
-        let applied = watch::Sender::new(state.applied_index());
+        let applied = watch::Sender::new(tables.applied_index());
         Self {
-            state,
+            state: tables,
             snapshots,
             disk_work,
             space,
@@ -133,13 +138,13 @@ impl Machine {
         }
     }
 
-    /// Hears of every entry that is applied from now on.
+    /// Subscribes to every log entry that is applied from now on.
     pub fn effects(&self) -> broadcast::Receiver<Arc<AppliedEntry>> {
         self.subscribers.subscribe()
     }
 
-    /// Hears of those that have an effect which passes `filter`, and may lag behind by `lag_max` of
-    /// them.
+    /// Subscribes to the applied entries that have an effect which passes `filter`. The receiver
+    /// misses entries if it falls more than `lag_max` of them behind.
     pub fn filtered_effects(
         &self,
         filter: Filter,
@@ -148,41 +153,47 @@ impl Machine {
         self.subscribers.subscribe_to(filter, lag_max)
     }
 
-    /// Has `observer` called with every entry that is applied from now on.
+    /// Registers `observer` to be called with every log entry that is applied from now on.
     pub fn observe(&self, observer: Observer) {
         self.subscribers.observe(observer);
     }
 
-    /// Follows the index of the newest applied entry.
+    /// Returns a receiver for the index of the last applied entry.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
     }
 
-    /// The tables.
+    /// Returns the replicated tables.
     pub fn tables(&self) -> &Arc<Tables> {
         &self.state
     }
 
-    /// Snapshots on this master's disk.
+    /// Returns the store of snapshots on this master's disk.
     pub fn snapshots(&self) -> &Arc<Snapshots> {
         &self.snapshots
     }
 
-    /// The room on this master's disk.
+    /// Returns the monitor of free space on this master's disk.
     pub fn space(&self) -> &Space {
         &self.space
     }
 
-    /// Where this master's long disk work runs.
+    /// Returns the executor for this master's slow disk work.
     pub fn disk_work(&self) -> &DiskWork {
         &self.disk_work
     }
 
-    /// Applies `entries` and tells of them. Never on the group's thread, however short they are: a
-    /// reader that holds the state, or an engine that holds writes, would hold up every heartbeat.
+    /// Applies `entries` to the tables, notifies writers and subscribers, and returns one result
+    /// per entry for the Raft core.
+    ///
+    /// Even a tiny batch is never applied on the Raft thread. A reader that holds the tables' lock,
+    /// or a storage engine that stalls writes, would delay every heartbeat.
     async fn apply_elsewhere(&self, entries: Vec<Entry>) -> io::Result<Vec<Written>> {
         let machine = self.clone();
-        if entries.iter().filter_map(logged).map(Logged::len).sum::<usize>() <= SHORT_BYTES_MAX {
+
+        // Decode a small batch here. If it is also quick to apply, skip the apply thread.
+        let bytes: usize = entries.iter().filter_map(logged).map(Logged::len).sum();
+        if bytes <= SHORT_BYTES_MAX {
             let items = items(&self.state, &entries)?;
             let is_short = self.state.applies_promptly(&items);
             let work = move || Ok(machine.tell(&entries, &machine.apply_items(&items)?));
@@ -193,43 +204,47 @@ impl Machine {
             };
         }
 
+        // Decode and apply a large batch on the apply thread.
         let work = move || {
             io::Result::Ok((machine.apply_items(&items(&machine.state, &entries)?)?, entries))
         };
         let (applied, entries) = self.disk_work.run_apply(work).await??;
 
-        // From here: a thread of lower priority would give way to each of the many tasks that it
-        // wakes.
+        // Notify from this thread. The apply thread has a lower priority, and would be preempted by
+        // each of the many tasks that it wakes.
         Ok(self.tell(&entries, &applied))
     }
 
+    /// Applies decoded entries to the tables, and passes the results to the observers.
     fn apply_items(&self, items: &[Item]) -> io::Result<Vec<Arc<AppliedEntry>>> {
         Ok(self.subscribers.notify_observers(self.state.apply(items).map_err(io::Error::other)?))
     }
 
-    /// Tells writers and subscribers what `entries` did, and gives the answers for the core.
+    /// Sends the results of the applied `entries` to their writers and to subscribers. Returns one
+    /// response per entry for the Raft core.
     fn tell(&self, entries: &[Entry], applied: &[Arc<AppliedEntry>]) -> Vec<Written> {
-        // Before any answer is sent: a writer finds its write applied and need not wait for it.
+        // Publish the applied index before any reply, so that a writer never has to wait for its
+        // own write to become visible.
         self.applied.send_replace(self.state.applied_index());
         self.subscribers.send(applied);
 
-        let mut answers = Vec::with_capacity(entries.len());
+        let mut responses = Vec::with_capacity(entries.len());
         for (entry, applied) in entries.iter().zip(applied) {
-            let answer = logged(entry).map(|_| applied.applied.clone());
+            let outcome = logged(entry).map(|_| applied.applied.clone());
             let mut written =
-                Written { revision: LogIndex(applied.index), time: applied.time, applied: answer };
+                Written { revision: LogIndex(applied.index), time: applied.time, applied: outcome };
             if let Some(writer) = logged(entry).and_then(Logged::take_writer) {
-                // It may have given up.
+                // Move the outcome to the writer. The send fails if the writer has given up.
                 let _ = writer.send(Ok(Written { applied: written.applied.take(), ..written }));
             }
-            answers.push(written);
+            responses.push(written);
         }
 
-        answers
+        responses
     }
 
-    /// Announces a job as open before it is committed. Only for the planted bug that publishes too
-    /// early.
+    /// Reports to subscribers that the job in `proposal` was opened, before it is committed. Only
+    /// tests use this, to inject the bug of publishing a job too early.
     pub(super) fn announce(&self, proposal: &Proposal) {
         let Command::Job(JobCommand::Open { job }) = &proposal.command else { return };
         let Ok(jid) = job.peek().map(|job| job.jid) else { return };
@@ -241,7 +256,8 @@ impl Machine {
         self.subscribers.send(&[Arc::new(entry)]);
     }
 
-    /// Replaces the state by a snapshot, and returns the entry that says so.
+    /// Replaces the tables with the snapshot in `files`, and notifies the observers. Returns a
+    /// synthetic entry with `Effect::Replaced`, for the caller to send to subscribers.
     fn install(&self, files: &Files) -> Result<Vec<Arc<AppliedEntry>>, StoreError> {
         self.snapshots.install(&self.state, files)?;
         let revision = self.state.revision();
@@ -252,6 +268,7 @@ impl Machine {
         Ok(self.subscribers.notify_observers(vec![replaced]))
     }
 
+    /// Returns the id of the last applied entry and the membership, as stored in the tables.
     fn meta(&self) -> io::Result<(Option<LogId>, Membership)> {
         let position = self
             .state
@@ -269,6 +286,7 @@ impl Machine {
         Ok((position, membership.unwrap_or_default()))
     }
 
+    /// Wraps snapshot files in openraft's snapshot type, with the metadata from their manifest.
     fn offer(files: Files) -> io::Result<SnapshotOf<Types, Files>> {
         let position = files.manifest.position.as_deref().map(unpack).transpose();
         let last_log_id = position.map_err(io::Error::other)?;
@@ -278,7 +296,7 @@ impl Machine {
     }
 }
 
-/// The proposal in an entry, if it holds one.
+/// Returns the proposal in `entry`, or `None` for a blank or membership entry.
 pub(super) fn logged(entry: &Entry) -> Option<&Logged> {
     match &entry.payload {
         EntryPayload::Normal(logged) => Some(logged),
@@ -286,19 +304,22 @@ pub(super) fn logged(entry: &Entry) -> Option<&Logged> {
     }
 }
 
-/// Log entries for one call of [`Tables::apply`], which keeps the position of the last one only.
-pub(super) fn items(state: &Tables, entries: &[Entry]) -> io::Result<Vec<Item>> {
+/// Decodes log entries into the items for one call of [`Tables::apply`]. Only the last item gets a
+/// log position, because the tables store no other.
+pub(super) fn items(tables: &Tables, entries: &[Entry]) -> io::Result<Vec<Item>> {
     let mut items =
-        entries.iter().map(|entry| item(state, entry)).collect::<io::Result<Vec<_>>>()?;
+        entries.iter().map(|entry| item(tables, entry)).collect::<io::Result<Vec<_>>>()?;
     if let Some((item, entry)) = items.last_mut().zip(entries.last()) {
         item.position = pack(&entry.log_id);
     }
     Ok(items)
 }
 
-/// One of them, without its position. Its bytes are what was written (the log checks that), so that
-/// a command which does not decode is one of a newer build: this master stops until it is upgraded.
-fn item(state: &Tables, entry: &Entry) -> io::Result<Item> {
+/// Decodes a log entry into an item for the tables, without its log position.
+///
+/// Fails if the entry's command cannot be decoded. The log has already verified the bytes, so such
+/// a command comes from a newer build, and this master stops until it is upgraded.
+fn item(tables: &Tables, entry: &Entry) -> io::Result<Item> {
     let index = entry.log_id.index();
     let payload = match &entry.payload {
         EntryPayload::Blank => Payload::Blank,
@@ -309,31 +330,32 @@ fn item(state: &Tables, entry: &Entry) -> io::Result<Item> {
         EntryPayload::Normal(logged) => {
             let proposal = logged.proposal();
             Payload::Proposal(
-                proposal.map_err(|error| io::Error::other(state.refuse_entry(index, &error)))?,
+                proposal.map_err(|error| io::Error::other(tables.refuse_entry(index, &error)))?,
             )
         }
     };
     Ok(Item { index, position: Vec::new(), payload })
 }
 
-/// Cuts what is ready into batches of bounded size, at least one entry each.
+/// Splits the `ready` entries into batches of at most [`APPLY_BYTES_MAX`] bytes. A larger entry
+/// gets a batch of its own.
 fn pieces(ready: Vec<EntryResponder<Types>>) -> Vec<Vec<EntryResponder<Types>>> {
-    let mut pieces = Vec::<Vec<_>>::new();
+    let mut batches = Vec::<Vec<_>>::new();
     let mut bytes = 0_usize;
     for (entry, responder) in ready {
         let len = logged(&entry).map_or(0, Logged::len);
         bytes += len;
 
-        match pieces.last_mut().filter(|_| bytes <= APPLY_BYTES_MAX) {
-            Some(piece) => piece.push((entry, responder)),
-            None => {
-                pieces.push(vec![(entry, responder)]);
+        match batches.last_mut() {
+            Some(batch) if bytes <= APPLY_BYTES_MAX => batch.push((entry, responder)),
+            Some(_) | None => {
+                batches.push(vec![(entry, responder)]);
                 bytes = len;
             }
         }
     }
 
-    pieces
+    batches
 }
 
 impl RaftStateMachine<Types> for Machine {
@@ -353,9 +375,9 @@ impl RaftStateMachine<Types> for Machine {
             for piece in pieces(batch.into_iter().collect::<io::Result<_>>()?) {
                 let (entries, responders): (_, Vec<Option<ApplyResponder<Types>>>) =
                     piece.into_iter().unzip();
-                for (responder, written) in
-                    responders.into_iter().zip(self.apply_elsewhere(entries).await?)
-                {
+                let results = self.apply_elsewhere(entries).await?;
+
+                for (responder, written) in responders.into_iter().zip(results) {
                     if let Some(responder) = responder {
                         responder.send(written);
                     }
@@ -396,15 +418,15 @@ impl RaftSnapshotBuilder<Types> for Machine {
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<Types, Files>, io::Error> {
         loop {
-            // It costs room before the log that it covers gives some back.
+            // Wait for free disk space. A snapshot needs space before purging the log frees any.
             self.space.wait_for(Level::Low).await;
 
-            let state = Arc::clone(&self.state);
+            let tables = Arc::clone(&self.state);
             let snapshots = Arc::clone(&self.snapshots);
-            match self.disk_work.run(move || snapshots.create(&state)).await? {
+            match self.disk_work.run(move || snapshots.create(&tables)).await? {
                 Ok(files) => return Self::offer(files),
-                // An error would end the core, and nothing is lost without this snapshot: the log
-                // is kept meanwhile.
+                // Retry, because returning an error would stop the Raft core. Nothing is lost
+                // without this snapshot, as the log is retained meanwhile.
                 Err(error @ (StoreError::Full { .. } | StoreError::Descriptors { .. })) => {
                     tracing::warn!(%error, "no snapshot was made; trying again");
                     tokio::time::sleep(SNAPSHOT_RETRY).await;

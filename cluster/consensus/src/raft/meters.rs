@@ -1,17 +1,19 @@
-//! Metrics of the group's traffic: heartbeats, and snapshots on their way.
+//! Metrics of Raft traffic: heartbeat round trips and snapshot transfers.
 //!
-//! Elections depend on heartbeats: one that is not answered within three quarters of its interval
-//! is as good as lost. Whatever else a master does (a snapshot made, sent, received, installed)
-//! must not show here.
+//! Elections depend on heartbeats. A heartbeat that gets no response within three quarters of its
+//! interval is effectively lost. A master's other work, such as building, sending, receiving or
+//! installing a snapshot, must therefore not show up in the heartbeat times.
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The longest heartbeat is that of this window and the one before it.
+/// The length of one measurement window. The longest heartbeat round trip is reported over the
+/// current window and the previous one.
 const WINDOW: Duration = Duration::from_secs(30);
 
-/// Counts since the start. Shared by the sending and the receiving side.
+/// The counters of this master's Raft traffic since it started. The sending and the receiving side
+/// both update them.
 #[derive(Debug, Default)]
 pub struct Meters {
     longest: Mutex<Longest>,
@@ -21,21 +23,23 @@ pub struct Meters {
     kept: AtomicU64,
 }
 
-/// What was counted.
+/// A reading of the Raft traffic counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Metered {
-    /// The longest heartbeat that was answered within the last 30 to 60 seconds, there and back.
+    /// The longest round trip of an answered heartbeat within the last 30 to 60 seconds.
     pub heartbeat_longest: Duration,
-    /// Heartbeats that were not answered in time by a master that was reached.
+    /// The number of heartbeats that a reachable master did not answer in time.
     pub heartbeats_unanswered: u64,
-    /// Bytes of snapshots that were sent.
+    /// The number of snapshot bytes that were sent.
     pub snapshot_sent_bytes: u64,
-    /// Bytes of snapshots that were received.
+    /// The number of snapshot bytes that were received.
     pub snapshot_received_bytes: u64,
-    /// Bytes of announced snapshots that were here already, and did not travel again.
+    /// The number of bytes of incoming snapshots that this master already had, and that were
+    /// therefore not transferred.
     pub snapshot_kept_bytes: u64,
 }
 
+/// The longest heartbeat round trips of the current and the previous time window.
 #[derive(Debug, Default)]
 struct Longest {
     began: Duration,
@@ -44,47 +48,49 @@ struct Longest {
 }
 
 impl Longest {
+    /// Starts a new window if the current one has ended by `now`.
     fn turn(&mut self, now: Duration) {
         let passed = now.saturating_sub(self.began);
         if passed >= WINDOW {
             self.before = if passed < WINDOW * 2 { self.now } else { Duration::ZERO };
-            (self.now, self.began) = (Duration::ZERO, now);
+            self.now = Duration::ZERO;
+            self.began = now;
         }
     }
 
-    fn note(&mut self, now: Duration, took: Duration) {
+    fn note(&mut self, now: Duration, round_trip: Duration) {
         self.turn(now);
-        self.now = self.now.max(took);
+        self.now = self.now.max(round_trip);
     }
 }
 
 impl Meters {
-    /// A heartbeat was answered at `now`, after `took`.
-    pub(super) fn answered(&self, now: Duration, took: Duration) {
-        self.longest.lock().note(now, took);
+    /// Records a heartbeat whose response arrived at monotonic time `now`, after `round_trip`.
+    pub(super) fn answered(&self, now: Duration, round_trip: Duration) {
+        self.longest.lock().note(now, round_trip);
     }
 
-    /// A heartbeat was not answered in time.
+    /// Counts a heartbeat that was not answered in time.
     pub(super) fn unanswered(&self) {
         self.unanswered.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A piece of a snapshot was sent.
+    /// Counts `bytes` of snapshot data as sent.
     pub(super) fn sent(&self, bytes: u64) {
         self.sent.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// A piece of a snapshot came.
+    /// Counts `bytes` of snapshot data as received.
     pub(super) fn received(&self, bytes: u64) {
         self.received.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// So much of a snapshot that is announced is here already.
+    /// Counts `bytes` of an incoming snapshot that this master already has and need not receive.
     pub(super) fn kept(&self, bytes: u64) {
         self.kept.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// What was counted, at `now`.
+    /// Returns the values of all counters at monotonic time `now`.
     pub fn read(&self, now: Duration) -> Metered {
         let mut longest = self.longest.lock();
         longest.turn(now);

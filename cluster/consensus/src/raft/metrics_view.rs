@@ -4,8 +4,8 @@
 //! lock stalls the whole group. So one task on the group's runtime reads them, and all other tasks
 //! read the copy, which has no lock.
 //!
-//! **Invariants.** The copy lags the core by a moment. What only grows (the time of the last
-//! quorum) looks older for it, never younger.
+//! The copy lags slightly behind the core. This errs on the safe side, because the last contact
+//! with a quorum can only look older than it is.
 
 use crate::raft::types::{Raft, Types};
 use arc_swap::ArcSwap;
@@ -16,58 +16,60 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Who leads, in short.
+/// A short summary of the Raft leadership, as seen by this master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leading {
-    /// The leader, if there is one.
+    /// The leader, if one is known.
     pub leader: Option<MasterId>,
-    /// The term.
+    /// The current Raft term.
     pub term: u64,
-    /// Whether it is this member.
+    /// Whether this master is the leader.
     pub is_self: bool,
-    /// If this member leads: how long ago a majority last answered.
+    /// The time since a majority last responded. Only the leader has a value.
     pub quorum_age: Option<Duration>,
-    /// If this member leads: whether it has applied an entry of its own term. Until then its
-    /// predecessor may have acknowledged what is not applied here.
+    /// Whether this master leads and has applied an entry of its own term. Until then, its tables
+    /// may lack writes that the previous leader acknowledged.
     pub is_settled: bool,
-    /// Whether the core has stopped.
+    /// Whether the Raft core has stopped.
     pub is_stopped: bool,
 }
 
-/// What the core says of itself.
+/// The metrics that the Raft core publishes.
 pub(super) type Metrics = RaftMetrics<Types>;
 
-/// The copy. Cheap to clone.
+/// A lock-free copy of the Raft core's metrics. It is cheap to clone.
 #[derive(Clone)]
 pub(super) struct MetricsView {
     copied: Arc<ArcSwap<Metrics>>,
-    /// Told after each copy.
+    /// A receiver that is notified after each update of the copy.
     changed: watch::Receiver<()>,
-    /// Told when the leader or the term is another one, or the core has stopped.
+    /// A receiver that is notified when the leader, the term or this master's role changes, or when
+    /// the core stops.
     leader_changed: watch::Receiver<()>,
 }
 
 impl MetricsView {
-    /// Copies what the core says, now and each time that changes, as long as it lives.
+    /// Copies the metrics of `raft`, and spawns a task that updates the copy until the core is
+    /// gone.
     pub(super) fn follow(raft: &Raft) -> Self {
         let mut metrics = raft.metrics();
         let copied = Arc::new(ArcSwap::from_pointee(metrics.borrow_watched().clone()));
         let copy = Arc::clone(&copied);
-        let (tell, changed) = watch::channel(());
-        let (tell_of_leader, leader_changed) = watch::channel(());
+        let (notify_change, changed) = watch::channel(());
+        let (notify_leader_change, leader_changed) = watch::channel(());
 
-        // Ends with the core.
+        // The task ends when the Raft core is gone.
         tokio::spawn(async move {
             while metrics.changed().await.is_ok() {
                 let newest = Arc::new(metrics.borrow_watched().clone());
                 let before = copy.swap(Arc::clone(&newest));
                 warn_of_lost_entries(&before, &newest);
-                tell.send_replace(());
+                notify_change.send_replace(());
                 let role = |of: &Metrics| {
                     (of.current_leader, of.current_term, of.state, of.running_state.is_ok())
                 };
                 if role(&before) != role(&newest) {
-                    tell_of_leader.send_replace(());
+                    notify_leader_change.send_replace(());
                 }
             }
         });
@@ -75,36 +77,43 @@ impl MetricsView {
         Self { copied, changed, leader_changed }
     }
 
-    /// The newest copy.
+    /// Returns the latest copy of the metrics.
     pub(super) fn metrics(&self) -> Arc<Metrics> {
         self.copied.load_full()
     }
 
-    /// Waits until there is a newer copy than at the call. Returns at once when the core is gone.
+    /// Waits for the first update of the metrics after this call. Completes at once if the Raft
+    /// core is gone.
     pub(super) fn changed(&self) -> impl Future<Output = ()> + use<> {
         let mut changed = self.changed.clone();
         changed.mark_unchanged();
         async move {
-            // An error is the end of the core, which the copy tells.
+            // An error means that the core is gone, which the caller can see in the metrics.
             let _ = changed.changed().await;
         }
     }
 
-    /// Changes with the leader and the term, and when the core stops. Closed once the core is gone.
+    /// Returns a receiver that is notified when the leader or the term changes, and when the Raft
+    /// core stops. The channel closes once the core is gone.
     pub(super) fn leader_changes(&self) -> watch::Receiver<()> {
         self.leader_changed.clone()
     }
 
-    /// Who leads.
+    /// Returns a short summary of the current leadership.
     pub(super) fn leading(&self) -> Leading {
         Leading::of(&self.copied.load())
     }
 }
 
-/// Tells the operator of followers that hold less than they had acknowledged to this leader.
+/// Logs a warning for each follower that now holds fewer entries than it had acknowledged to the
+/// same leader.
 fn warn_of_lost_entries(before: &Metrics, now: &Metrics) {
     let (Some(earlier), Some(later)) = (&before.replication, &now.replication) else { return };
-    for (master, matched) in earlier.iter().filter(|_| before.vote == now.vote) {
+    if before.vote != now.vote {
+        return;
+    }
+
+    for (master, matched) in earlier {
         if later.get(master).is_some_and(|held| held < matched) {
             tracing::warn!(
                 master,
@@ -118,24 +127,24 @@ fn warn_of_lost_entries(before: &Metrics, now: &Metrics) {
 }
 
 impl Leading {
-    /// What one copy says.
+    /// Summarizes the leadership in `metrics`.
     pub(super) fn of(metrics: &Metrics) -> Self {
         let is_self = metrics.current_leader == Some(metrics.id) && metrics.state.is_leader();
-        let mut sets = metrics.membership_config.membership().get_joint_config().iter();
+        let mut voter_sets = metrics.membership_config.membership().get_joint_config().iter();
 
-        // The only voter is its own majority at any time; no peer acknowledges its heartbeats,
-        // because it sends none.
-        let alone = is_self && sets.all(|voters| voters.len() == 1 && voters.contains(&metrics.id));
-        let acknowledged = metrics.last_quorum_acked.as_ref().map(|at| at.elapsed());
-        let applied = metrics
+        // A sole voter is always its own majority. It has no peers to acknowledge heartbeats.
+        let is_sole_voter =
+            is_self && voter_sets.all(|voters| voters.len() == 1 && voters.contains(&metrics.id));
+        let since_quorum_ack = metrics.last_quorum_acked.as_ref().map(|at| at.elapsed());
+        let has_applied_own_term = metrics
             .last_applied
             .is_some_and(|last| last.committed_leader_id().term == metrics.current_term);
         Self {
             leader: metrics.current_leader.map(MasterId),
             term: metrics.current_term,
             is_self,
-            quorum_age: if alone { Some(Duration::ZERO) } else { acknowledged },
-            is_settled: is_self && applied,
+            quorum_age: if is_sole_voter { Some(Duration::ZERO) } else { since_quorum_ack },
+            is_settled: is_self && has_applied_own_term,
             is_stopped: metrics.running_state.is_err(),
         }
     }

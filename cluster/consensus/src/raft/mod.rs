@@ -1,18 +1,22 @@
-//! The replicated log, by openraft: the only directory that knows its name.
+//! The replicated log, built on openraft. No other directory refers to openraft.
 //!
 //! ```text
-//!   truth ──propose──▶ Group ──▶ openraft core ──▶ log      (store::Log, group commit)
+//!  caller ──propose──▶ Group ──▶ openraft core ──▶ log      (store::Log, group commit)
 //!                        ▲   batch    │      └───▶ machine  (store::Tables, one batch an apply)
 //!                        │            ▼
 //!   other masters ◀── network / service: append streams, heartbeats and votes, snapshots
 //! ```
 //!
-//! **Invariants.** An append is acknowledged only after its fsync. Pre-vote and leader transfer are
-//! real messages here; openraft's defaults for both silently do nothing. A stream of appends ends
-//! with the end of its responses, never with an error made up from it. A storage error stops the
-//! process: a master that cannot trust its disk must not vote.
+//! The implementation follows these rules:
+//! - An append is acknowledged only after its fsync.
+//! - Pre-votes and leader transfers are sent as real messages, because openraft's default
+//!   implementations of both silently do nothing.
+//! - A stream of appends simply ends when its responses end. That end is never turned into an
+//!   error.
+//! - A storage error stops the process, because a master that cannot trust its disk must not vote.
 //!
-//! **Caveat.** openraft is an alpha, pinned exactly; `jepsen/` is the gate for every update of it.
+//! openraft is an alpha release, so its version is pinned exactly. Every update of it must pass the
+//! tests in `jepsen/`.
 
 mod batch;
 pub mod compaction;
@@ -33,10 +37,10 @@ pub mod subscribers;
 mod timers;
 pub mod types;
 
-/// The target under which the library below writes its own log lines.
+/// The `tracing` target of openraft's own log messages.
 pub const LOG_TARGET: &str = "openraft";
 
-/// An entry as it stands in the log, for tools that read a log without running it.
+/// A log entry as it is stored on disk, for tools that read a log without running Raft.
 pub type StoredEntry = types::LogRecord;
 
 pub use group::{Group, GroupConfig, GroupError, LeaderState};

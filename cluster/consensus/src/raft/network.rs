@@ -1,5 +1,7 @@
-//! How openraft reaches one other master: entries on a connection of their own, heartbeats and
-//! votes on a second, snapshots on a third.
+//! Sends openraft's messages to the other masters.
+//!
+//! Each peer gets three connections: one for log entries, one for heartbeats and votes, and one for
+//! snapshots.
 
 use crate::mesh::message::{Channel, RaftCall, Request, Response};
 use crate::mesh::{DIAL_WITHIN, Mesh, MeshError};
@@ -30,21 +32,22 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Appends that are on their way at one time. Enough to keep a 200 ms link busy with full messages.
+/// The maximum number of unacknowledged appends to one peer. With full messages, this keeps a link
+/// with a latency of 200 ms busy.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
 
-/// Pause before an unreachable master is tried again.
+/// The delay before an unreachable master is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// An append stream is given up when the peer acknowledges nothing for so long while something is
-/// in flight.
+/// The longest wait for an acknowledgement while appends are in flight. After it, the append stream
+/// is abandoned.
 const STREAM_SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// How long a heartbeat's answer is waited for, in intervals. openraft gives it up after one; what
-/// it took is measured all the same.
+/// The timeout for a heartbeat's response, in heartbeat intervals. openraft gives up after one
+/// interval, but waiting longer lets slow round trips be measured too.
 const BEAT_INTERVALS: u32 = 4;
 
-/// Makes a [`Network`] per peer.
+/// A factory that creates a [`Network`] client for each peer master.
 #[derive(Clone)]
 pub struct NetworkFactory {
     mesh: Arc<Mesh>,
@@ -54,7 +57,7 @@ pub struct NetworkFactory {
 }
 
 impl NetworkFactory {
-    /// Over a mesh, for the snapshots of `machine`.
+    /// Creates a factory whose clients connect through `mesh` and send the snapshots of `machine`.
     pub fn new(
         mesh: Arc<Mesh>,
         machine: Machine,
@@ -87,17 +90,17 @@ impl RaftNetworkFactory<Types> for NetworkFactory {
     }
 }
 
-/// The link to one other master.
+/// The client that sends Raft messages to one other master.
 pub struct Network {
     to: MasterId,
     mesh: Arc<Mesh>,
     machine: Machine,
     clock: Arc<dyn Clock>,
     meters: Arc<Meters>,
-    /// Whether it is there for heartbeats, and for nothing else.
+    /// Whether this client is used only for heartbeats.
     is_heartbeat: bool,
-    /// Kept across append streams: openraft opens a new one after every probe.
-    /// The mutex is never locked: it only makes the link shareable in type.
+    /// The connection for log entries. It is reused across append streams, because openraft opens a
+    /// new stream after every probe. The mutex is never locked, and only makes the type `Sync`.
     stream: Mutex<Option<Link>>,
 }
 
@@ -109,6 +112,8 @@ fn broken(cause: impl std::fmt::Display) -> NetworkError<Types> {
     NetworkError::new(&AnyError::error(cause.to_string()))
 }
 
+/// Converts a mesh error into openraft's error, distinguishing an unreachable peer from a request
+/// that got no response.
 fn call_error(error: &MeshError) -> RPCError<Types> {
     match error {
         MeshError::Stranger(_) | MeshError::Unreachable { .. } => {
@@ -127,6 +132,9 @@ fn stream_error(error: RPCError<Types>) -> StreamingError<Types> {
     }
 }
 
+/// Sends a Raft request to the master `to` on the control connection, and decodes the response.
+///
+/// Fails if the master is unreachable, does not respond in time, or sends an unexpected response.
 pub(super) async fn call<A: Serialize + DeserializeOwned>(
     mesh: &Arc<Mesh>,
     to: MasterId,
@@ -157,8 +165,8 @@ impl Network {
         call(&self.mesh, self.to, wrap(pack(rpc)), within).await
     }
 
-    /// Sends a heartbeat. The answer says that its receiver takes this master for the leader, and
-    /// nothing of any entry.
+    /// Sends a heartbeat and records its round-trip time. A successful response only confirms that
+    /// the peer accepts this master as its leader. It acknowledges no log entries.
     async fn beat(
         &self,
         rpc: AppendEntriesRequest<Types>,
@@ -171,27 +179,28 @@ impl Network {
         let matching = rpc.prev_log_id.clone();
 
         // A task of its own, so that the heartbeat is still measured if openraft cancels the call.
-        let beat = tokio::spawn(async move {
-            let sent = clock.monotonic();
-            let answer =
+        let task = tokio::spawn(async move {
+            let sent_at = clock.monotonic();
+            let response =
                 call(&mesh, to, RaftCall::Append(pack(&rpc)), interval * BEAT_INTERVALS).await;
             let now = clock.monotonic();
-            let took = now.saturating_sub(sent);
-            if answer.is_ok() {
-                meters.answered(now, took);
+            let round_trip = now.saturating_sub(sent_at);
+            if response.is_ok() {
+                meters.answered(now, round_trip);
             }
-            if took > interval && !matches!(answer, Err(RPCError::Unreachable(_))) {
+            if round_trip > interval && !matches!(response, Err(RPCError::Unreachable(_))) {
                 meters.unanswered();
             }
-            answer
+            response
         });
 
-        let answer: AppendEntriesResponse<Types> = beat.await.unwrap_or_else(|error| {
+        let response: AppendEntriesResponse<Types> = task.await.unwrap_or_else(|error| {
             Err(broken(format!("a heartbeat ended early: {error}")).into())
         })?;
-        Ok(answer.into_stream_result(matching.clone(), matching))
+        Ok(response.into_stream_result(matching.clone(), matching))
     }
 
+    /// Transfers `snapshot` to the peer and has the peer install it. Returns the peer's vote.
     async fn send_snapshot(
         &self,
         vote: &Vote,
@@ -237,6 +246,7 @@ impl RaftNetworkV2<Types> for Network {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
+            // Heartbeats are individual requests, and need no connection for log entries.
             if self.is_heartbeat {
                 let network = &*self;
                 let interval = option.hard_ttl();
@@ -245,6 +255,7 @@ impl RaftNetworkV2<Types> for Network {
                 return Ok(beats);
             }
 
+            // Reuse the connection of the previous append stream, if it is still open.
             let mut input = piggyback(input, Arc::clone(&self.clock));
             if self.stream.get_mut().is_some() {
                 let slot = self.stream.get_mut();
@@ -252,22 +263,23 @@ impl RaftNetworkV2<Types> for Network {
                 return Ok(stream);
             }
 
-            // openraft waits out its back-off inside the stream of requests, before the first:
-            // dialling without waiting for one would call a master that refuses connections again
-            // and again without any pause.
+            // Wait for the first request before connecting, because openraft's back-off takes place
+            // inside the request stream. Otherwise a master that refuses connections would be
+            // dialled in a tight loop.
             let Some(first) = input.next().await else {
                 let nothing: BoxStream<'s, _> = Box::pin(futures::stream::empty());
                 return Ok(nothing);
             };
 
-            let within = (option.hard_ttl() * 4).max(DIAL_WITHIN);
+            let dial_timeout = (option.hard_ttl() * 4).max(DIAL_WITHIN);
             let link = self
                 .mesh
-                .open(self.to, Channel::Replicate, within)
+                .open(self.to, Channel::Replicate, dial_timeout)
                 .await
                 .map_err(|error| call_error(&error))?;
             let slot = self.stream.get_mut();
             *slot = Some(link);
+
             let stream: BoxStream<'s, _> =
                 Box::pin(pipeline(slot, futures::stream::iter([first]).chain(input)));
             Ok(stream)
@@ -316,9 +328,12 @@ impl RaftNetworkV2<Types> for Network {
     }
 }
 
-/// Sends requests as they come, up to a bound, and yields their results in order. The connection is
-/// put back for the next stream unless it broke, or requests were still on their way when one was
-/// refused or the stream was given up: their results would be taken for those of the next stream.
+/// Sends the append requests from `input` over the connection in `slot`, with up to
+/// [`APPENDS_IN_FLIGHT_MAX`] unacknowledged. Yields their results in order.
+///
+/// At the end, the connection is put back into `slot` for the next stream. It is closed instead if
+/// it broke, if the stream is dropped early, or if a request was rejected while others were in
+/// flight. The next stream would otherwise mistake the late results for its own.
 fn pipeline<'s, S>(
     slot: &'s mut Option<Link>,
     input: S,
@@ -334,12 +349,15 @@ where
     })
 }
 
+/// The state of a stream of pipelined appends to one peer.
 struct Pipeline<'s, S> {
+    /// The place to which the connection is returned when the stream ends cleanly.
     slot: &'s mut Option<Link>,
+    /// The connection, or `None` once it is unusable.
     link: Option<Link>,
-    /// `None` once it has ended.
+    /// The requests that remain to be sent, or `None` once no more will be sent.
     input: Option<S>,
-    /// Requests that are on their way.
+    /// The number of requests that were sent and have no response yet.
     in_flight: usize,
 }
 
@@ -347,27 +365,31 @@ impl<S> Pipeline<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
 {
-    /// The next result; `None` ends the stream of results.
+    /// Sends requests until a response arrives, and returns that response or the connection's
+    /// error. Returns `None` when the stream has ended.
     async fn step(&mut self) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
         loop {
             let may_send = self.input.is_some() && self.in_flight < APPENDS_IN_FLIGHT_MAX;
+
+            // Every request has its response, so the next stream can reuse the connection.
             if !may_send && self.in_flight == 0 {
                 *self.slot = self.link.take();
                 return None;
             }
 
             let link = self.link.as_mut()?;
-            let waiting = self.in_flight > 0;
+            let awaits_response = self.in_flight > 0;
             tokio::select! {
                 biased;
-                answer = receive(link), if waiting => {
+                response = receive(link), if awaits_response => {
                     self.in_flight -= 1;
-                    return Some(self.take_answer(answer));
+                    return Some(self.take_answer(response));
                 }
                 request = next(&mut self.input), if may_send => match request {
                     None => self.input = None,
                     Some(request) => {
-                        if let Err(error) = link.sender.send(Bytes::from(pack(&request))).await {
+                        let message = Bytes::from(pack(&request));
+                        if let Err(error) = link.sender.send(message).await {
                             self.link = None;
                             return Some(Err(RPCError::Unreachable(unreachable(&error))));
                         }
@@ -378,11 +400,13 @@ where
         }
     }
 
+    /// Converts the response to an append into its result. After a rejection, no more requests are
+    /// sent. The connection is dropped if it failed, or if a rejection leaves requests in flight.
     fn take_answer(
         &mut self,
-        answer: io::Result<StreamAppendResult<Types>>,
+        response: io::Result<StreamAppendResult<Types>>,
     ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
-        match answer {
+        match response {
             Err(error) => {
                 self.link = None;
                 Err(RPCError::Unreachable(unreachable(&error)))
@@ -400,6 +424,7 @@ where
     }
 }
 
+/// Returns the next append request, or `None` if `input` is absent or has ended.
 async fn next<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin>(
     input: &mut Option<S>,
 ) -> Option<AppendEntriesRequest<Types>> {
@@ -409,6 +434,7 @@ async fn next<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin>(
     }
 }
 
+/// Receives the response to the oldest append in flight, waiting at most [`STREAM_SILENCE_MAX`].
 async fn receive(link: &mut Link) -> io::Result<StreamAppendResult<Types>> {
     match tokio::time::timeout(STREAM_SILENCE_MAX, link.receiver.recv()).await {
         Ok(Ok(message)) => unpack(&message).map_err(io::Error::other),

@@ -1,15 +1,15 @@
-//! Lets the commit index travel with the next entries while writes follow each other closely.
+//! Sends the commit index together with the next entries during a burst of writes.
 //!
-//! openraft tells each follower of each commit by an append without entries, which costs both sides
-//! as much as one with entries. In a burst the next entries carry the same index a moment later, so
-//! the empty append waits for them, as TCP's delayed acknowledgement waits for data. Outside of a
-//! burst it goes at once: followers publish a job when they hear of its commit. In a burst they
-//! also hear of commits a few entries at a time, because applying those together costs as much as
-//! applying one.
+//! openraft reports each commit to each follower with an append that has no entries. Such an append
+//! costs both sides as much as one with entries. In a burst, the next entries carry the same index
+//! a moment later, so the empty append waits for them, like TCP's delayed acknowledgement. Outside
+//! a burst it is sent at once, because followers publish a job only after they learn of its commit.
+//! During a burst, the commit index also advances several entries at a time, because applying them
+//! together costs no more than applying one.
 //!
-//! **Invariant.** Only an append without entries is left out, and only for a later one of the same
-//! stream. openraft takes the answer to that one for both. A commit index is left out only beside
-//! entries that are not committed yet, so a later one follows.
+//! Only empty appends are omitted, and only in favour of a later append of the same stream.
+//! openraft accepts the response to the later append for both. The commit index is omitted only
+//! from an append with uncommitted entries, so a later commit index is sure to follow.
 
 use crate::raft::types::Types;
 use futures::{Stream, StreamExt};
@@ -18,32 +18,38 @@ use saltern_wire::io::Clock;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an empty append waits for entries: the resolution of the runtime's timers.
+/// The longest time that an empty append waits for entries. It is the resolution of the runtime's
+/// timers.
 const DELAY_MAX: Duration = Duration::from_millis(1);
 
-/// Empty appends in a row that entries followed within [`DELAY_MAX`], after which the writes count
-/// as a burst.
+/// The threshold for detecting a burst of writes: the number of consecutive empty appends that were
+/// each followed by entries within [`DELAY_MAX`].
 const BURST: u32 = 8;
 
-/// By how many entries the commit index advances, in a burst, before a follower hears of it.
+/// The number of entries by which the commit index advances during a burst before it is sent to a
+/// follower.
 const COMMIT_STEP: u64 = 8;
 
-/// After how long it hears of it with the next append, however few they are.
+/// The time after which the next append carries the commit index even if the index has advanced by
+/// less than [`COMMIT_STEP`].
 const COMMIT_STEP_WITHIN: Duration = Duration::from_millis(5);
 
 type Append = AppendEntriesRequest<Types>;
 
+/// The state of the filter that removes redundant commit notifications from a stream of appends.
 struct Piggyback<S> {
     appends: S,
     clock: Arc<dyn Clock>,
-    /// When an empty append was sent that no entries have followed yet.
+    /// The time at which the last empty append was sent, if no entries have followed it yet.
     empty_sent: Option<Duration>,
+    /// The number of consecutive empty appends that entries followed within [`DELAY_MAX`].
     followed_closely: u32,
-    /// The commit index that was sent last, and when.
+    /// The last commit index that was sent, and the time at which it was sent.
     commit_sent: (u64, Duration),
 }
 
-/// `appends` without the empty ones that a burst makes needless.
+/// Filters a stream of appends to one follower. During a burst of writes, it omits empty appends
+/// and sends the commit index less often.
 pub(super) fn piggyback(
     appends: impl Stream<Item = Append> + Unpin,
     clock: Arc<dyn Clock>,
@@ -62,12 +68,15 @@ pub(super) fn piggyback(
 }
 
 impl<S: Stream<Item = Append> + Unpin> Piggyback<S> {
+    /// Returns the next append to send. During a burst, its commit index is removed unless it is
+    /// due.
     async fn next(&mut self) -> Option<Append> {
         let mut append = self.next_needed().await?;
         let Some(commit) = append.leader_commit.as_ref().map(|commit| commit.index()) else {
             return Some(append);
         };
 
+        // If the append has uncommitted entries, their commit will bring another commit index.
         let another_follows =
             append.entries.last().is_some_and(|last| last.log_id.index() > commit);
         let (sent, sent_at) = self.commit_sent;
@@ -82,6 +91,8 @@ impl<S: Stream<Item = Append> + Unpin> Piggyback<S> {
         Some(append)
     }
 
+    /// Returns the next append, and tracks whether writes arrive in a burst. During a burst, an
+    /// empty append is skipped if another append follows within [`DELAY_MAX`].
     async fn next_needed(&mut self) -> Option<Append> {
         let append = self.appends.next().await?;
         let now = self.clock.monotonic();
@@ -109,8 +120,9 @@ mod tests {
     use openraft::EntryPayload;
     use saltern_pubsub::clock::SystemClock;
 
-    /// What is sent for twenty writes with `pause` before each: `E` for entries with a commit
-    /// index, `e` without, `c` for one alone.
+    /// Simulates twenty writes with `pause` before each, and returns one letter per append that is
+    /// sent. `E` is entries with a commit index, `e` is entries without, and `c` is a commit index
+    /// alone.
     async fn sent(pause: Duration) -> String {
         let appends = futures::stream::iter(0..40_u64).then(move |number| async move {
             let mut entries = Vec::new();

@@ -1,20 +1,23 @@
-//! A master that starts cannot know whether its disk is an older copy, so it asks the other voters
-//! where their logs end.
+//! Keeps a master whose disk may be an older copy from harming the cluster after a restart.
+//!
+//! A starting master cannot tell whether its disk was rolled back, so it requests the last log id
+//! of every other voter.
 //!
 //! ```text
-//!   start ─▶ every other voter has answered, or failed to once ─▶ follows and votes, by the rules below ─▶ caught up: plain Raft
+//!   start ─▶ every other voter has responded, or has failed to respond once
+//!         ─▶ follows and votes by the rules below
+//!         ─▶ caught up: plain Raft
 //! ```
 //!
-//! **Invariants.** Until it has caught up with a leader, this master
+//! Until it has caught up with a leader, this master applies three rules:
 //!
-//! * follows no leader that is older than one whose entries another voter holds;
-//! * votes for no candidate, itself included, that lacks an entry which a leader has called
-//!   committed;
-//! * votes for no candidate, itself included, whose log is behind that of a voter which it hears.
+//! 1. It follows no leader that is older than a leader whose entries another voter holds.
+//! 2. It votes for no candidate, itself included, that lacks an entry reported as committed.
+//! 3. It votes for no candidate, itself included, whose log is behind a responsive voter's.
 //!
-//! The first two rules refuse only what could never have a majority among healthy masters. The
-//! third prefers one of several lawful candidates, and is bounded in time because that one may be
-//! unable to win. No rule stops a master (ADR 0039).
+//! The first two rules reject only what could never win a majority among healthy masters. The third
+//! prefers one of several legitimate candidates. It applies for a limited time, because the
+//! preferred candidate may be unable to win. No rule stops a master (ADR 0039).
 
 use crate::mesh::Mesh;
 use crate::mesh::message::RaftCall;
@@ -31,42 +34,47 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a voter may take to answer, dialling included. One that is frozen delays this master's
-/// return by so much at most.
+/// The timeout for querying a voter's last log id, including the time to connect. A frozen voter
+/// delays this master's return to the cluster by at most this long.
 const ASK_WITHIN: Duration = Duration::from_secs(2);
 
-/// Pause between two questions to one voter: shorter than any election timeout.
+/// The delay between two queries to the same voter. It is shorter than any election timeout.
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
-/// Pause between two looks at this master's own log.
+/// The delay between two checks of whether this master has caught up.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// How long after its last answer a voter counts as heard: one lost question does not end that.
+/// The time for which a voter counts as responsive after its last response. It is long enough to
+/// outlast one lost query.
 const HEARD_FOR: Duration = Duration::from_secs(4);
 
-/// How long a voter with a longer log is given to win: several elections of the slowest profile.
+/// The time that a voter with a longer log is given to win an election, before other candidates get
+/// this master's vote. It covers several elections of the slowest timing profile.
 const PREFERRED_FOR: Duration = Duration::from_secs(30);
 
-/// Decides which leaders and candidates a master supports between its start and the moment at which
-/// it has caught up.
+/// A guard that restricts which leaders a restarted master follows and which candidates it votes
+/// for, until it has caught up. The master's disk may be an older copy that lacks acknowledged
+/// entries.
 pub(super) struct RestartGuard {
-    /// `None` once this master has caught up.
+    /// The known state of the other voters' logs, or `None` once this master has caught up.
     peers: Mutex<Option<PeerLogs>>,
     clock: Arc<dyn Clock>,
 }
 
-/// What this master has learned of the other voters' logs.
+/// The information about the other voters' logs that this master has collected since it started.
 #[derive(Debug, Default)]
 struct PeerLogs {
-    /// Voters whose first question is still open.
+    /// The voters whose first query has neither been answered nor failed yet.
     pending: BTreeSet<MasterId>,
+    /// The end of the log of each voter that has responded.
     answers: BTreeMap<MasterId, LogEnd>,
-    /// The newest entry that a leader has called committed.
+    /// The newest entry that a leader has reported as committed.
     committed: Option<LogId>,
 }
 
-/// Where a voter's log ended at its first answer: whatever this master acknowledged before its
-/// start is older.
+/// The last log id in a voter's first response, and the times of its first and last responses.
+/// Later log ids are ignored, because only entries from before this master's start can have been
+/// lost.
 #[derive(Debug)]
 struct LogEnd {
     last: Option<LogId>,
@@ -75,8 +83,11 @@ struct LogEnd {
 }
 
 impl RestartGuard {
-    /// Guards a core that was started with its elections switched off, and switches them on when
-    /// this master may stand.
+    /// Starts guarding a Raft core that was started with elections disabled. A background task
+    /// queries the other voters, and enables elections when it is safe for this master to be a
+    /// candidate.
+    ///
+    /// Fails if the core has stopped.
     pub(super) async fn start(
         raft: &Raft,
         metrics_view: MetricsView,
@@ -84,11 +95,13 @@ impl RestartGuard {
         mesh: Arc<Mesh>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, openraft::error::Fatal<Types>> {
-        let own = metrics_view.metrics().id;
+        let own_id = metrics_view.metrics().id;
         let members =
             raft.with_raft_state(|state| Arc::clone(state.membership_state.effective())).await?;
         let voters: BTreeSet<MasterId> =
-            members.voter_ids().filter(|id| *id != own).map(MasterId).collect();
+            members.voter_ids().filter(|id| *id != own_id).map(MasterId).collect();
+
+        // Without other voters, there is no log to compare with.
         if voters.is_empty() || planted::is(Planted::OldCopyVotes) {
             raft.runtime_config().elect(true);
             return Ok(Arc::new(Self { peers: Mutex::new(None), clock }));
@@ -96,25 +109,29 @@ impl RestartGuard {
 
         let peers = PeerLogs { pending: voters.clone(), ..PeerLogs::default() };
         let guard = Arc::new(Self { peers: Mutex::new(Some(peers)), clock });
-        let running = Arc::clone(&guard);
+        let task_guard = Arc::clone(&guard);
         let raft = raft.clone();
 
-        // Ends when this master has caught up, or with the core.
+        // The task ends when this master has caught up or the core stops.
         tokio::spawn(async move {
-            // A pre-vote changes nothing, and every version answers it with the end of its log.
-            let question = VoteRequest::new(Vote::new(0, own), None);
-            let asking = voters.iter().map(|voter| running.ask(&mesh, *voter, &question));
+            // Use a pre-vote as the query. It changes nothing, and every version responds with its
+            // last log id.
+            let query = VoteRequest::new(Vote::new(0, own_id), None);
+            let queries = voters.iter().map(|voter| task_guard.ask(&mesh, *voter, &query));
             tokio::select! {
-                _ = futures::future::join_all(asking) => {}
-                () = running.catch_up(&raft, &metrics_view, &leader_contact, &question) => {}
+                _ = futures::future::join_all(queries) => {}
+                () = task_guard.catch_up(&raft, &metrics_view, &leader_contact, &query) => {}
             }
         });
 
         Ok(guard)
     }
 
-    /// Refuses a message of the leader with this vote unless this master may follow it. `committed`
-    /// is what the message calls so.
+    /// Checks whether this master may accept a message from the leader identified by `vote`, and
+    /// records the message's commit position `committed`.
+    ///
+    /// Fails while the first query to any voter is pending, or if a voter holds entries of a newer
+    /// leader.
     pub(super) fn admit_leader(
         &self,
         vote: &Vote,
@@ -129,26 +146,27 @@ impl RestartGuard {
         Err("this master has just started, and another voter may know of a newer leader".into())
     }
 
-    /// Whether this master may vote for a candidate whose log ends at `last`.
+    /// Returns whether this master may vote for a candidate whose log ends at `last`.
     pub(super) fn may_elect(&self, last: Option<&LogId>) -> bool {
         self.peers.lock().as_ref().is_none_or(|peers| peers.may_elect(last, self.clock.monotonic()))
     }
 
-    /// Asks one voter, again and again.
-    async fn ask(&self, mesh: &Arc<Mesh>, voter: MasterId, question: &VoteRequest<Types>) {
+    /// Queries `voter` for its last log id in an endless loop, and records each response or
+    /// failure.
+    async fn ask(&self, mesh: &Arc<Mesh>, voter: MasterId, query: &VoteRequest<Types>) {
         loop {
-            let answer = call::<VoteResponse<Types>>(
+            let response = call::<VoteResponse<Types>>(
                 mesh,
                 voter,
-                RaftCall::PreVote(pack(question)),
+                RaftCall::PreVote(pack(query)),
                 ASK_WITHIN,
             )
             .await;
 
             if let Some(peers) = self.peers.lock().as_mut() {
-                match answer {
-                    Ok(answer) => {
-                        peers.handle_answer(voter, answer.last_log_id, self.clock.monotonic())
+                match response {
+                    Ok(response) => {
+                        peers.handle_answer(voter, response.last_log_id, self.clock.monotonic())
                     }
                     Err(_) => peers.handle_silence(voter),
                 }
@@ -158,21 +176,23 @@ impl RestartGuard {
         }
     }
 
-    /// Holds this master's own candidacy to the rules, until it has applied what a leader committed
-    /// in its own term.
+    /// Waits until this master has applied an entry that a leader committed in its own term, and
+    /// then lifts the guard. Meanwhile, enables elections only while this master's own log would
+    /// deserve its vote.
     async fn catch_up(
         &self,
         raft: &Raft,
         metrics_view: &MetricsView,
         leader_contact: &LeaderContact,
-        question: &VoteRequest<Types>,
+        query: &VoteRequest<Types>,
     ) {
-        while let Ok(own) = raft.pre_vote(question.clone()).await {
+        while let Ok(own) = raft.pre_vote(query.clone()).await {
             let applied =
                 metrics_view.metrics().last_applied.as_ref().map_or(0, |last| last.index());
             if metrics_view.leading().is_settled || leader_contact.current(applied).is_some() {
                 *self.peers.lock() = None;
-                return raft.runtime_config().elect(true);
+                raft.runtime_config().elect(true);
+                return;
             }
 
             raft.runtime_config().elect(self.may_elect(own.last_log_id.as_ref()));
@@ -182,6 +202,7 @@ impl RestartGuard {
 }
 
 impl PeerLogs {
+    /// Records a response from `voter`. Only the first response sets the end of its log.
     fn handle_answer(&mut self, voter: MasterId, last: Option<LogId>, now: Duration) {
         self.pending.remove(&voter);
         self.answers
@@ -190,6 +211,7 @@ impl PeerLogs {
             .last_heard = now;
     }
 
+    /// Records that a query to `voter` failed, so that this master no longer waits for that voter.
     fn handle_silence(&mut self, voter: MasterId) {
         self.pending.remove(&voter);
     }
@@ -198,19 +220,24 @@ impl PeerLogs {
         self.committed = self.committed.as_ref().max(committed).copied();
     }
 
+    /// Returns whether every voter was queried, and none holds an entry from a leader newer than
+    /// the one identified by `vote`.
     fn may_follow(&self, vote: &Vote) -> bool {
         let mut entries = self.answers.values().filter_map(|end| end.last.as_ref());
         self.pending.is_empty()
             && entries.all(|entry| entry.committed_leader_id() <= vote.leader_id())
     }
 
+    /// Returns whether a candidate whose log ends at `last` may get this master's vote. Every voter
+    /// must have been queried. The candidate must have all entries known to be committed, and must
+    /// not be behind a responsive voter that is still preferred.
     fn may_elect(&self, last: Option<&LogId>, now: Duration) -> bool {
-        let counts = |end: &&LogEnd| {
+        let is_preferred = |end: &&LogEnd| {
             now < end.last_heard + HEARD_FOR && now < end.first_heard + PREFERRED_FOR
         };
         self.pending.is_empty()
             && last >= self.committed.as_ref()
-            && self.answers.values().filter(counts).all(|end| last >= end.last.as_ref())
+            && self.answers.values().filter(is_preferred).all(|end| last >= end.last.as_ref())
     }
 }
 
@@ -224,7 +251,7 @@ mod tests {
         LogId::new(*Vote::new(term, 1).leader_id(), index)
     }
 
-    /// Master 1 holds entry 90 of term 5.
+    /// Returns peer logs in which master 1 has reported a last entry with term 5 and index 90.
     fn answered() -> PeerLogs {
         let mut peers = PeerLogs::default();
         peers.handle_answer(MasterId(1), Some(entry(5, 90)), START);

@@ -19,12 +19,14 @@ thread_local! {
     static SOURCE: RefCell<Option<ChaCha8Rng>> = const { RefCell::new(None) };
 }
 
-/// Makes the election timeouts of every Raft core on this thread repeat for the same `seed`.
+/// Seeds the election timeouts of every Raft core on this thread, so that the same `seed` gives the
+/// same timeouts.
 pub fn seed_elections(seed: u64) {
     SOURCE.with_borrow_mut(|source| *source = Some(ChaCha8Rng::seed_from_u64(seed)));
 }
 
-/// Draws from the thread's source, seeding it from the operating system on first use.
+/// The random number generator for election timeouts. It uses a thread-local source, which the
+/// operating system seeds on first use unless [`seed_elections`] was called.
 #[derive(Debug, Default)]
 pub struct ElectionRng;
 
@@ -32,8 +34,8 @@ fn with_source<T>(draw: impl FnOnce(&mut ChaCha8Rng) -> T) -> T {
     SOURCE.with_borrow_mut(|source| {
         let source = source.get_or_insert_with(|| {
             let mut seed = [0; 32];
-            // Without the operating system's randomness there are no session keys either; nothing
-            // can run.
+            // Panicking is acceptable. Without randomness from the operating system there are no
+            // session keys either, so the master could not run.
             #[expect(clippy::expect_used, reason = "see above")]
             SysRng.try_fill_bytes(&mut seed).expect("the operating system gives random bytes");
             ChaCha8Rng::from_seed(seed)
@@ -56,7 +58,7 @@ impl TryRng for ElectionRng {
     }
 }
 
-/// tokio, seedable.
+/// openraft's tokio runtime, with a seedable random number generator.
 #[derive(Debug)]
 pub struct Runtime(Tokio);
 

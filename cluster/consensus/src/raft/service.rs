@@ -1,4 +1,5 @@
-//! The receiving side of Raft's messages.
+//! Handles the Raft messages that other masters send to this one: heartbeats, votes, streams of log
+//! entries and snapshots.
 
 use crate::mesh::message::{RaftCall, Response};
 use crate::raft::leader_contact::LeaderContact;
@@ -27,13 +28,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Requests of an append stream that wait for the core. openraft buffers as many again.
+/// The maximum number of requests of one append stream that wait for the Raft core. openraft
+/// buffers the same number again.
 const APPENDS_QUEUED_MAX: usize = 64;
 
-/// How long a leader waits for the refusal of a stream of entries by a disk that is exhausted.
+/// The delay before a master whose disk is full closes an append stream. The leader reconnects at
+/// once, so this sets its retry interval.
 const SPENT_PAUSE: Duration = Duration::from_secs(1);
 
-/// Answers other masters' Raft messages.
+/// The handler of Raft messages from other masters.
 pub struct RaftService {
     raft: Raft,
     metrics_view: MetricsView,
@@ -41,15 +44,15 @@ pub struct RaftService {
     disk_work: DiskWork,
     space: Space,
     meters: Arc<Meters>,
-    /// Snapshots on their way here, by sender. A leader sends one at a time.
+    /// The snapshots that are being received, by sending master. A leader sends one at a time.
     receiving: Mutex<BTreeMap<MasterId, Arc<Receiving>>>,
-    /// Told of every leader that is heard.
+    /// The record of contact with the leader, updated for every accepted leader message.
     leader_contact: Arc<LeaderContact>,
     guard: Arc<RestartGuard>,
 }
 
 impl RaftService {
-    /// For a running core.
+    /// Creates the handler for a running Raft core.
     pub(super) fn new(
         raft: Raft,
         metrics_view: MetricsView,
@@ -75,42 +78,45 @@ impl RaftService {
         }
     }
 
-    /// Refuses what would go onto a disk that is exhausted. Heartbeats are not concerned.
+    /// Fails with a description of the free space if this master's disk is full. Only streams of
+    /// log entries are subject to this check, so heartbeats still get through.
     fn require_room(&self) -> Result<(), String> {
-        let room = self.space.room();
-        if room.level() == Level::Exhausted { Err(room.to_string()) } else { Ok(()) }
+        let usage = self.space.room();
+        if usage.level() == Level::Exhausted { Err(usage.to_string()) } else { Ok(()) }
     }
 
-    /// Whether `master` is a member of the group, as far as this member's log says. The log knows
-    /// its members from the first moment on, when the truth, which is applied later, may not know
-    /// them yet.
+    /// Returns whether `master` is in the Raft membership according to this master's log. The log
+    /// has the membership before the tables do, because entries are applied later.
     pub fn is_member(&self, master: MasterId) -> bool {
         self.metrics_view.metrics().membership_config.membership().get_node(&master.0).is_some()
     }
 
-    /// Answers one message.
+    /// Handles one Raft message from the master `from`. An error becomes `Response::Failed`.
     pub async fn answer(&self, from: MasterId, call: RaftCall) -> Response {
         match self.try_answer(from, call).await {
             Ok(response) => response,
-            Err(cause) => Response::Failed(cause),
+            Err(reason) => Response::Failed(reason),
         }
     }
 
+    /// Decodes a Raft message and passes it to the Raft core or to the snapshot receiver. The
+    /// restart guard may reject a leader or a candidate first.
     async fn try_answer(&self, from: MasterId, call: RaftCall) -> Result<Response, String> {
         match call {
             RaftCall::Append(bytes) => {
+                // A single append must be a heartbeat, because entries arrive through `replicate`.
                 let rpc: AppendEntriesRequest<Types> = unpack(&bytes)?;
                 if !rpc.entries.is_empty() {
                     return Err("entries come in streams of their own".into());
                 }
 
                 self.guard.admit_leader(&rpc.vote, rpc.leader_commit.as_ref())?;
-                let word = self.leader_contact.word(committed_of_its_own(&rpc));
-                let answer = self.take_heartbeat(rpc).await?;
-                if answer.is_success() {
-                    self.leader_contact.hear(word);
+                let report = self.leader_contact.word(committed_of_its_own(&rpc));
+                let response = self.take_heartbeat(rpc).await?;
+                if response.is_success() {
+                    self.leader_contact.hear(report);
                 }
-                reply(&answer)
+                reply(&response)
             }
             RaftCall::Vote(bytes) => {
                 let rpc: VoteRequest<Types> = unpack(&bytes)?;
@@ -139,45 +145,55 @@ impl RaftService {
         }
     }
 
-    /// Says no to a candidate, with this master's vote and the end of its log, which a pre-vote
-    /// reads without changing them.
+    /// Denies a vote request. The response carries this master's vote and last log id, which a
+    /// pre-vote reads without changing anything.
     async fn deny_vote(&self, rpc: VoteRequest<Types>) -> Result<Response, String> {
         reply(&VoteResponse { vote_granted: false, ..self.raft.pre_vote(rpc).await.map_err(text)? })
     }
 
-    /// Answers a heartbeat once the core has taken it. The core's own answer comes when all entries
-    /// before it are on this disk: while the disks of a majority are slow, no follower would seem
-    /// to follow the leader any more, and it would be deposed for nothing.
+    /// Passes a heartbeat to the Raft core, and responds as soon as the core has accepted its
+    /// sender as the leader.
+    ///
+    /// The core's own response arrives only after all earlier entries are on disk. If heartbeats
+    /// waited for that, slow disks on a majority would make a healthy leader lose its quorum.
     async fn take_heartbeat(
         &self,
         rpc: AppendEntriesRequest<Types>,
     ) -> Result<AppendEntriesResponse<Types>, String> {
         let vote = rpc.vote.clone();
-        let answer = self.raft.append_entries(rpc);
-        let (tell, told) = oneshot::channel();
+        let response = self.raft.append_entries(rpc);
+        let (vote_sender, vote_matches) = oneshot::channel();
 
-        // If the disk was faster, the receiver is gone.
-        let look = self.raft.external_request(move |state| {
-            let _ = tell.send(*state.vote_ref() == vote);
+        // Check whether the core holds the sender's vote after the heartbeat. The receiver is gone
+        // if the core's own response arrived first.
+        let vote_check = self.raft.external_request(move |state| {
+            let _ = vote_sender.send(*state.vote_ref() == vote);
         });
-        tokio::pin!(answer);
+        tokio::pin!(response);
 
-        // The core takes both in this order, and a new vote is on the disk before it takes anything
-        // else.
+        // The core handles the heartbeat before the check. It also persists a new vote before it
+        // handles anything else, so a matching vote is durable.
         let follows = tokio::select! {
             biased;
-            answer = &mut answer => return answer.map_err(text),
-            follows = async { look.await.map_err(text)?; told.await.map_err(text) } => follows?,
+            response = &mut response => return response.map_err(text),
+            follows = async {
+                vote_check.await.map_err(text)?;
+                vote_matches.await.map_err(text)
+            } => follows?,
         };
 
-        // A refusal waits for no disk, and is there by now.
-        match answer.as_mut().now_or_never() {
-            Some(answer) => answer.map_err(text),
+        // A rejection does not wait for the disk, so it would be ready by now.
+        match response.as_mut().now_or_never() {
+            Some(response) => response.map_err(text),
             None if follows => Ok(AppendEntriesResponse::Success),
-            None => answer.await.map_err(text),
+            None => response.await.map_err(text),
         }
     }
 
+    /// Starts to receive the snapshot that `manifest` describes from the master `from`. Responds
+    /// with the files that are missing here, and the offset from which each is needed.
+    ///
+    /// Fails if the snapshot would leave less than half of the disk's reserve free.
     async fn begin(&self, from: MasterId, manifest: Vec<u8>) -> Result<Response, String> {
         let manifest = Manifest::decode(&manifest).map_err(text)?;
         let room = self.space.room();
@@ -186,8 +202,9 @@ impl RaftService {
             return Err(format!("a snapshot of {bytes} bytes does not fit: {room}"));
         }
 
+        // Find the missing parts. Some data may be here from an earlier transfer.
         let id = manifest.id.clone();
-        let all = manifest.bytes();
+        let total_bytes = manifest.bytes();
         let snapshots = Arc::clone(&self.snapshots);
         let begin = move || {
             let receiving = snapshots.receive(manifest)?;
@@ -195,16 +212,27 @@ impl RaftService {
             Ok::<_, StoreError>((receiving, missing))
         };
         let (receiving, missing) = self.disk_work.run(begin).await.map_err(text)?.map_err(text)?;
-        let lacking = missing.iter().map(|piece| piece.len).sum::<u64>();
-        let kept = all.saturating_sub(lacking);
-        self.meters.kept(kept);
-        tracing::info!(%from, id, bytes = all, here_already = kept, files_missing = missing.len(), "receiving a snapshot");
+
+        let missing_bytes = missing.iter().map(|piece| piece.len).sum::<u64>();
+        let present_bytes = total_bytes.saturating_sub(missing_bytes);
+        self.meters.kept(present_bytes);
+        tracing::info!(
+            %from,
+            id,
+            bytes = total_bytes,
+            here_already = present_bytes,
+            files_missing = missing.len(),
+            "receiving a snapshot"
+        );
+
         self.receiving.lock().insert(from, Arc::new(receiving));
         Ok(Response::SnapshotMissing(
             missing.into_iter().map(|piece| (piece.file, piece.offset)).collect(),
         ))
     }
 
+    /// Writes one chunk of the snapshot that `from` is sending. This counts as contact with the
+    /// leader.
     async fn chunk(
         &self,
         from: MasterId,
@@ -222,60 +250,72 @@ impl RaftService {
         Ok(Response::Done)
     }
 
+    /// Completes the snapshot received from `from`, installs it, and responds with this master's
+    /// vote.
     async fn finish(&self, from: MasterId, vote: &[u8], meta: &[u8]) -> Result<Response, String> {
         let vote: Vote = unpack(vote)?;
         self.guard.admit_leader(&vote, None)?;
         let meta: SnapshotMeta = unpack(meta)?;
+
         let receiving = self.receiving.lock().remove(&from).ok_or("no snapshot was announced")?;
         let _held = self.snapshots.hold(&receiving.manifest().id);
         let snapshot =
             self.disk_work.run(move || receiving.finish()).await.map_err(text)?.map_err(text)?;
-        let answer = self
+
+        let response = self
             .raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await
             .map_err(text)?;
+
         self.leader_contact.hear(self.leader_contact.word(None));
-        reply(&answer.vote)
+        reply(&response.vote)
     }
 
-    /// Serves an append stream until its connection closes. After a refused append the sender
-    /// starts afresh on the same connection, with nothing on its way; so does this side.
+    /// Receives a stream of appends from the leader `from` and sends back their results, until the
+    /// connection closes.
+    ///
+    /// After a rejected append, both sides start a new stream on the same connection, with no
+    /// requests in flight. If this master's disk is full, the connection is closed after a pause.
     pub async fn replicate(&self, from: MasterId, link: Link) {
         let Link { mut sender, mut receiver, .. } = link;
         loop {
-            if let Err(cause) = self.require_room() {
-                // The leader tries again at once; this is how often.
-                tracing::debug!(%from, cause, "entries are not taken");
-                return tokio::time::sleep(SPENT_PAUSE).await;
+            if let Err(reason) = self.require_room() {
+                // The leader reconnects at once, so pause before closing the connection.
+                tracing::debug!(%from, cause = reason, "entries are not taken");
+                tokio::time::sleep(SPENT_PAUSE).await;
+                return;
             }
 
+            // Open a new stream of appends to the Raft core.
             let (queue, requests) = mpsc::channel(APPENDS_QUEUED_MAX);
             let requests = tokio_stream(requests);
             let results = self.raft.stream_append(requests);
             tokio::pin!(results);
 
-            // What the requests said that the core has not taken yet. Results come in their order,
-            // one for each.
-            let mut words = VecDeque::new();
+            // Remember the commit index of each request until the core accepts the request. The
+            // core returns one result per request, in order.
+            let mut commit_reports = VecDeque::new();
             loop {
                 tokio::select! {
                     result = results.next() => match result {
                         Some(Ok(result)) => {
-                            let refused = result.is_err();
-                            if let Some(word) = words.pop_front()
-                                && !refused
+                            let rejected = result.is_err();
+                            if let Some(report) = commit_reports.pop_front()
+                                && !rejected
                             {
-                                self.leader_contact.hear(word);
+                                self.leader_contact.hear(report);
                             }
-                            if sender.send(Bytes::from(pack::<StreamAppendResult<Types>>(&result))).await.is_err() {
+
+                            let message = Bytes::from(pack::<StreamAppendResult<Types>>(&result));
+                            if sender.send(message).await.is_err() {
                                 return;
                             }
-                            if refused {
+                            if rejected {
                                 break;
                             }
                         }
-                        // This master was asked to stop while the leader was still sending entries.
+                        // This master is shutting down while the leader still sends entries.
                         Some(Err(Fatal::Stopped)) => return,
                         Some(Err(error)) => {
                             tracing::error!(%error, "the Raft core stopped while appending");
@@ -284,10 +324,13 @@ impl RaftService {
                         None => return,
                     },
                     request = next_request(&mut receiver, &queue, &self.guard) => match request {
-                        Ok(_) if self.space.level() == Level::Exhausted => return tokio::time::sleep(SPENT_PAUSE).await,
-                        Ok(committed) => words.push_back(self.leader_contact.word(committed)),
-                        Err(cause) => {
-                            tracing::debug!(%from, cause, "an append stream ended");
+                        Ok(_) if self.space.level() == Level::Exhausted => {
+                            tokio::time::sleep(SPENT_PAUSE).await;
+                            return;
+                        }
+                        Ok(committed) => commit_reports.push_back(self.leader_contact.word(committed)),
+                        Err(reason) => {
+                            tracing::debug!(%from, cause = reason, "an append stream ended");
                             return;
                         }
                     }
@@ -297,19 +340,22 @@ impl RaftService {
     }
 }
 
-/// Takes one request from the wire to the queue, and tells how far its sender says that the truth
-/// is. Room in the queue is awaited first, so that cancelling loses nothing.
+/// Moves one append request from the connection to `queue`. Returns the leader's commit index, or
+/// `None` if the leader has committed nothing in its own term.
+///
+/// A slot in the queue is reserved first, so cancelling this future loses no request. Fails if the
+/// connection or the queue is closed, the request is malformed, or `guard` rejects its sender.
 async fn next_request(
     receiver: &mut Box<dyn LinkReceiver>,
     queue: &mpsc::Sender<AppendEntriesRequest<Types>>,
     guard: &RestartGuard,
 ) -> Result<Option<u64>, String> {
-    let room = queue.reserve().await.map_err(text)?;
+    let permit = queue.reserve().await.map_err(text)?;
     let message = receiver.recv().await.map_err(text)?;
     let rpc: AppendEntriesRequest<Types> = unpack(&message)?;
     guard.admit_leader(&rpc.vote, rpc.leader_commit.as_ref())?;
     let committed = committed_of_its_own(&rpc);
-    room.send(rpc);
+    permit.send(rpc);
     Ok(committed)
 }
 
@@ -321,8 +367,8 @@ fn tokio_stream<T: Send + 'static>(
     })
 }
 
-/// How far the truth is, as the sender says; `None` if it has committed nothing in its own term
-/// yet.
+/// Returns the commit index in an append request, or `None` if the sending leader has not yet
+/// committed an entry of its own term.
 fn committed_of_its_own(rpc: &AppendEntriesRequest<Types>) -> Option<u64> {
     let committed = rpc.leader_commit.as_ref()?;
     (committed.committed_leader_id().term == rpc.vote.leader_id().term).then(|| committed.index())

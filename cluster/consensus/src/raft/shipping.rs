@@ -1,15 +1,16 @@
-//! Sends a snapshot to one other master: only what that master lacks, at a limited rate.
+//! Sends a snapshot to another master at a limited rate, skipping data that it already has.
 //!
 //! ```text
-//!   SnapshotBegin (its description) ─▶ what is missing ─▶ up to four files at a time, piece after piece ─▶ SnapshotFinish
+//!   SnapshotBegin (the manifest) ─▶ the receiver lists its missing files
+//!     ─▶ SnapshotChunk, for up to four files at a time ─▶ SnapshotFinish
 //! ```
 //!
-//! A shipment that is interrupted by anything begins anew with the same first question: pieces that
-//! arrived are on the receiver's disk. The snapshot that travels is held meanwhile, however many
-//! newer ones are made.
+//! An interrupted transfer restarts with `SnapshotBegin`. Chunks that arrived earlier are still on
+//! the receiver's disk, and are not sent again. The snapshot is protected from deletion during the
+//! transfer, however many newer ones are created.
 //!
-//! **Invariants.** Pieces of one file go in order, one at a time. Over the whole shipment no more
-//! goes out than the setting `snapshot_mib_per_second` allows, which may change on the way.
+//! The chunks of a file are sent in order, one at a time. The whole transfer is limited by the
+//! setting `snapshot_mib_per_second`, which may change while it runs.
 
 use super::machine::Machine;
 use super::meters::Meters;
@@ -25,44 +26,45 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long one piece of a snapshot may take: a slow disk, not a slow network, decides.
+/// The timeout for sending one chunk of a snapshot. It is sized for a slow disk on the receiver
+/// rather than for a slow network.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long the receiver may take to look at what it has: it may put files of an earlier snapshot
-/// into place.
+/// The timeout for the receiver to list the files that it lacks. The receiver may first have to put
+/// reusable files of an earlier snapshot into place.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long installing a received snapshot may take.
+/// The timeout for the receiver to install a snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Files that travel at one time. Each has one piece on its way: together they fill a link of 100
-/// ms with 40 MiB/s, and hold 8 MiB in memory at both ends.
+/// The number of snapshot files that are sent concurrently, each with one chunk in flight. Together
+/// they reach 40 MiB/s on a 100 ms link, and use 8 MiB of memory at each end.
 const FILES_AT_ONCE: usize = 4;
 
-/// Bytes of a MiB.
+/// The number of bytes in a MiB.
 const MIB: u64 = 1024 * 1024;
 
-/// Longest pause for the sake of the pace: a setting that is raised meanwhile is seen after it.
+/// The longest single sleep of the rate limiter. The rate setting is read again after each sleep.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Why a snapshot did not arrive. It is sent again.
+/// The reason why a snapshot transfer failed. The transfer is retried.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ShipError {
-    /// The link to the other master failed.
+    /// The connection to the other master failed.
     #[error(transparent)]
     Mesh(#[from] MeshError),
-    /// The other master says no.
+    /// The other master rejected a request or sent an unexpected response.
     #[error("{0}")]
     Refused(String),
-    /// A file of ours cannot be read.
+    /// A local snapshot file could not be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The thread that reads it is gone.
+    /// The thread that reads the snapshot's files panicked or was shut down.
     #[error(transparent)]
     Thread(#[from] io::Error),
 }
 
-/// One snapshot on its way to one master.
+/// The transfer of one snapshot to one other master.
 pub(super) struct Shipment<'a> {
     pub(super) to: MasterId,
     pub(super) mesh: &'a Arc<Mesh>,
@@ -74,26 +76,38 @@ pub(super) struct Shipment<'a> {
 }
 
 impl Shipment<'_> {
-    /// Sends what is missing and then `finish`; what the other one answers to that.
+    /// Sends the parts of the snapshot that the receiver lacks, and then the `finish` request,
+    /// which installs it. Returns the encoded response to `finish`.
+    ///
+    /// Fails if a file cannot be read, the connection fails, or the receiver rejects a request.
     pub(super) async fn ship(&self, finish: RaftCall) -> Result<Vec<u8>, ShipError> {
         let manifest = &self.files.manifest;
         let _held = self.machine.snapshots().hold(&manifest.id);
+
         let missing =
             match self.ask(RaftCall::SnapshotBegin(manifest.encode()), BEGIN_TIMEOUT).await? {
                 Response::SnapshotMissing(missing) => missing,
                 other => return Err(ShipError::Refused(format!("unexpected reply {other:?}"))),
             };
-        tracing::info!(to = %self.to, id = manifest.id, bytes = manifest.bytes(), files_missing = missing.len(), "sending a snapshot");
+        tracing::info!(
+            to = %self.to,
+            id = manifest.id,
+            bytes = manifest.bytes(),
+            files_missing = missing.len(),
+            "sending a snapshot"
+        );
+
         let sending =
             futures::stream::iter(missing).map(|(file, offset)| self.send_file(file, offset));
         sending.buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
+
         match self.ask(finish, INSTALL_TIMEOUT).await? {
             Response::Raft(bytes) => Ok(bytes),
             other => Err(ShipError::Refused(format!("unexpected reply {other:?}"))),
         }
     }
 
-    /// Sends everything of a file from `offset` on.
+    /// Sends one snapshot file in chunks, from `offset` to its end.
     async fn send_file(&self, file: String, mut offset: u64) -> Result<(), ShipError> {
         loop {
             let snapshots = Arc::clone(self.machine.snapshots());
@@ -102,10 +116,12 @@ impl Shipment<'_> {
             let read = move || snapshots.read_chunk(&id, &name, offset, SNAPSHOT_CHUNK_BYTES_MAX);
             let data = self.machine.disk_work().run(read).await??;
             let len = data.len();
+
             self.keep_pace(len as u64).await;
             self.ask(RaftCall::SnapshotChunk { file: file.clone(), offset, data }, PIECE_TIMEOUT)
                 .await?;
             self.meters.sent(len as u64);
+
             offset += len as u64;
             if len < SNAPSHOT_CHUNK_BYTES_MAX {
                 return Ok(());
@@ -113,7 +129,7 @@ impl Shipment<'_> {
         }
     }
 
-    /// Waits until `bytes` more may go.
+    /// Waits until the rate limit allows `bytes` more bytes to be sent.
     async fn keep_pace(&self, bytes: u64) {
         loop {
             let rate = self.machine.tables().settings().snapshot_mib_per_second.saturating_mul(MIB);
@@ -124,6 +140,7 @@ impl Shipment<'_> {
         }
     }
 
+    /// Sends `call` on the snapshot connection. A `Failed` response becomes an error.
     async fn ask(&self, call: RaftCall, within: Duration) -> Result<Response, ShipError> {
         match self.mesh.ask(self.to, Channel::Snapshot, &Request::Raft(call), within).await? {
             Response::Failed(cause) => Err(ShipError::Refused(cause)),
@@ -132,16 +149,17 @@ impl Shipment<'_> {
     }
 }
 
-/// How much may go when: a bucket that holds what one second brings.
+/// A token bucket that limits the rate of a snapshot transfer. It allows a burst of one second.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// Up to when what went is paid for.
+    /// The monotonic time at which the bytes sent so far will have been paid for at the allowed
+    /// rate.
     paid: Duration,
 }
 
 impl Pace {
-    /// Takes `bytes` at `rate` bytes per second (0 for any), or says how long to wait before asking
-    /// again.
+    /// Tries to reserve `bytes` at a limit of `rate` bytes per second, where 0 means unlimited.
+    /// Returns `None` if the bytes may be sent now, or else the time to wait before trying again.
     fn take(&mut self, now: Duration, rate: u64, bytes: u64) -> Option<Duration> {
         if rate == 0 {
             return None;
@@ -150,7 +168,7 @@ impl Pace {
             return Some(self.paid - now);
         }
 
-        // What was not used in the last second is lost: a burst is one second long at most.
+        // Unused allowance expires after one second, which limits the size of a burst.
         let from = self.paid.max(now.saturating_sub(Duration::from_secs(1)));
         self.paid = from + Duration::from_secs_f64(bytes as f64 / rate as f64);
         None

@@ -1,6 +1,8 @@
-//! Who hears of applied entries. Waking a thread costs more than applying a small entry, so a
-//! subscriber may say what it waits for, and an observer is called by the thread that has applied
-//! them.
+//! Notifies the rest of a master of applied log entries.
+//!
+//! Waking a thread costs more than applying a small entry, so there are two ways to avoid needless
+//! wake-ups. A subscriber, which receives entries through a channel, can filter them by effect. An
+//! observer is a callback that runs directly on the thread that applied the entries.
 
 use parking_lot::Mutex;
 use saltern_store::AppliedEntry;
@@ -8,19 +10,20 @@ use saltern_store::command::Effect;
 use std::sync::Arc;
 use tokio::sync::broadcast;
 
-/// Applied entries that a slow subscriber may lag behind before it is told to read the tables
-/// instead.
+/// The number of applied entries by which a subscriber may fall behind. A slower subscriber gets a
+/// lag error, and must read the tables instead.
 pub const LAG_MAX: usize = 8192;
 
-/// Whether a subscriber wants the entries with this effect.
+/// A predicate that returns whether a subscriber wants log entries with the given effect.
 pub type Filter = fn(&Effect) -> bool;
 
-/// Is called with every applied entry, in order, before any subscriber or writer hears of it. The
-/// next entries wait for it.
+/// A callback that receives every applied log entry, in order, before any subscriber or writer
+/// does. It blocks the application of later entries, so it must be quick.
 pub type Observer = Box<dyn Fn(&[Arc<AppliedEntry>]) + Send>;
 
 type Sender = broadcast::Sender<Arc<AppliedEntry>>;
 
+/// The subscribers and observers of applied log entries.
 pub(crate) struct Subscribers {
     all: Sender,
     filtered: Mutex<Vec<(Filter, Sender)>>,
@@ -28,7 +31,7 @@ pub(crate) struct Subscribers {
 }
 
 impl Subscribers {
-    /// A subscriber to all entries may lag behind by `lag_max` of them.
+    /// Creates an empty set. Unfiltered subscribers may fall behind by `lag_max` entries.
     pub(crate) fn new(lag_max: usize) -> Self {
         Self { all: Sender::new(lag_max), filtered: Mutex::default(), observers: Mutex::default() }
     }
@@ -51,7 +54,8 @@ impl Subscribers {
         self.observers.lock().push(observer);
     }
 
-    /// Calls the observers, and returns the entries for [`Subscribers::send`].
+    /// Passes `entries` to every observer, and returns them in shared form for
+    /// [`Subscribers::send`].
     pub(crate) fn notify_observers(&self, entries: Vec<AppliedEntry>) -> Vec<Arc<AppliedEntry>> {
         let entries: Vec<_> = entries.into_iter().map(Arc::new).collect();
         for observer in self.observers.lock().iter() {
@@ -60,14 +64,15 @@ impl Subscribers {
         entries
     }
 
+    /// Sends each entry to the unfiltered subscribers, and to those whose filter matches an effect.
     pub(crate) fn send(&self, entries: &[Arc<AppliedEntry>]) {
         let mut filtered = self.filtered.lock();
         for entry in entries {
-            // A subscriber that has gone is forgotten.
+            // Remove a filtered subscriber once a send shows that its receiver is gone.
             filtered.retain(|(filter, sender)| {
                 !entry.effects.iter().any(filter) || sender.send(Arc::clone(entry)).is_ok()
             });
-            // Having no subscriber is fine: effects are hints.
+            // The send fails if there is no subscriber, which is harmless.
             let _ = self.all.send(Arc::clone(entry));
         }
     }

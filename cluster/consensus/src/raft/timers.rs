@@ -1,14 +1,13 @@
-//! Switches openraft's tick off while the group is well.
+//! Replaces openraft's frequent tick with fewer timers while the Raft group is healthy.
 //!
-//! The tick wakes the core five times in each heartbeat interval, to look whether a heartbeat or an
-//! election is due. A leader that hears a majority needs one timer per heartbeat instead, and a
-//! follower that hears its leader one per election timeout.
+//! The tick wakes the core five times per heartbeat interval, to check whether a heartbeat or an
+//! election is due. A leader in contact with a majority needs only one timer per heartbeat. A
+//! follower in contact with its leader needs only one per election timeout.
 //!
-//! A leader whose log has not grown for a while leaves out two heartbeats after one that a majority
-//! has answered.
+//! A leader whose log has not grown for a while also skips two heartbeats after each one that a
+//! majority has answered.
 //!
-//! **Invariant.** The tick runs whenever an election could be due: openraft alone decides on
-//! elections.
+//! The tick always runs when an election could be due, so openraft alone decides on elections.
 
 use crate::raft::leader_contact::LeaderContact;
 use crate::raft::metrics_view::MetricsView;
@@ -17,13 +16,16 @@ use saltern_wire::io::Clock;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Heartbeats without a new entry after which the group counts as idle.
+/// The number of heartbeats without a new log entry after which the group counts as idle.
 const IDLE_AFTER_BEATS: u32 = 20;
 
-/// Heartbeat intervals that an idle leader pauses, if an election timeout is at least one more.
+/// The time between an idle leader's heartbeats, in heartbeat intervals. It applies only if the
+/// minimum election timeout is at least one interval longer.
 const IDLE_INTERVALS: u32 = 3;
 
-/// Runs until the core has stopped.
+/// Switches openraft's tick off while this master is a healthy leader or follower, and on
+/// otherwise. While this master is a healthy leader, triggers its heartbeats. Runs until the Raft
+/// core stops.
 pub(super) async fn run(
     raft: Raft,
     metrics: MetricsView,
@@ -31,9 +33,9 @@ pub(super) async fn run(
     clock: Arc<dyn Clock>,
 ) {
     let heartbeat = Duration::from_millis(raft.config().heartbeat_interval);
-    let election = Duration::from_millis(raft.config().election_timeout_min);
+    let election_timeout = Duration::from_millis(raft.config().election_timeout_min);
 
-    // openraft counts a follower's election timeout from the end of this.
+    // openraft starts a follower's election timeout only after this lease has expired.
     let leader_lease = Duration::from_millis(raft.config().election_timeout_max);
 
     let mut last_log = None;
@@ -41,26 +43,37 @@ pub(super) async fn run(
     let mut leader_changes = metrics.leader_changes();
     loop {
         let leading = metrics.leading();
-        let leads = leading.is_self && leading.quorum_age.is_some_and(|age| age < election);
+        let is_healthy_leader =
+            leading.is_self && leading.quorum_age.is_some_and(|age| age < election_timeout);
 
-        // Half a timeout early: the core hears of its leader before `contact` does.
-        let until_election =
-            (contact.heard().at + leader_lease + election / 2).saturating_sub(clock.monotonic());
-        let follows = !leading.is_self && leading.leader.is_some() && !until_election.is_zero();
-        raft.runtime_config().tick(!leads && !follows);
-        if leading.is_stopped || (leads && raft.trigger().heartbeat().await.is_err()) {
+        // Resume ticking half a timeout before an election can be due. The margin is needed because
+        // the core processes a leader's message before `contact` records it.
+        let until_election = (contact.heard().at + leader_lease + election_timeout / 2)
+            .saturating_sub(clock.monotonic());
+        let is_healthy_follower =
+            !leading.is_self && leading.leader.is_some() && !until_election.is_zero();
+
+        // Without the tick, the leader's heartbeats must be triggered from here.
+        raft.runtime_config().tick(!is_healthy_leader && !is_healthy_follower);
+        if leading.is_stopped || (is_healthy_leader && raft.trigger().heartbeat().await.is_err()) {
             return;
         }
 
+        // Count the heartbeats since the log last grew.
         let log = metrics.metrics().last_log_index;
-        idle_beats = if leads && log == last_log { idle_beats.saturating_add(1) } else { 0 };
+        idle_beats =
+            if is_healthy_leader && log == last_log { idle_beats.saturating_add(1) } else { 0 };
         last_log = log;
 
+        // Sleep until the next heartbeat or possible election, or until the leadership changes.
         let pause = async {
-            if idle_beats >= IDLE_AFTER_BEATS && heartbeat * (IDLE_INTERVALS + 1) <= election {
+            if idle_beats >= IDLE_AFTER_BEATS
+                && heartbeat * (IDLE_INTERVALS + 1) <= election_timeout
+            {
                 idle_pause(heartbeat, answered_within(&metrics, heartbeat)).await;
             } else {
-                tokio::time::sleep(if follows { until_election } else { heartbeat }).await;
+                tokio::time::sleep(if is_healthy_follower { until_election } else { heartbeat })
+                    .await;
             }
         };
 
@@ -72,7 +85,7 @@ pub(super) async fn run(
     }
 }
 
-/// Ends when a majority has answered a message that is younger than `age_max`.
+/// Waits until a majority has acknowledged a message that was sent less than `age_max` ago.
 async fn answered_within(metrics: &MetricsView, age_max: Duration) {
     loop {
         let changed = metrics.changed();
@@ -83,12 +96,12 @@ async fn answered_within(metrics: &MetricsView, age_max: Duration) {
     }
 }
 
-/// The pause after an idle leader's heartbeat: one interval, or [`IDLE_INTERVALS`] if it is
-/// `answered` in the first.
+/// Sleeps between an idle leader's heartbeats. The pause lasts [`IDLE_INTERVALS`] intervals if
+/// `answered` completes within the first interval, and one interval otherwise.
 async fn idle_pause(interval: Duration, answered: impl Future<Output = ()>) {
-    let all = tokio::time::sleep(interval * IDLE_INTERVALS);
+    let long_pause = tokio::time::sleep(interval * IDLE_INTERVALS);
     if tokio::time::timeout(interval, answered).await.is_ok() {
-        all.await;
+        long_pause.await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! The types that openraft is instantiated with, and their bytes.
+//! The types with which openraft is instantiated, and their binary encoding.
 
 use crate::raft::group::GroupError;
 use crate::raft::runtime::Runtime;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 openraft::declare_raft_types!(
-    /// Our instance of openraft.
+    /// Saltern's type configuration for openraft.
     pub Types:
         D = Logged,
         R = Written,
@@ -24,37 +24,39 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-/// Raft's name of an entry.
+/// The id of a log entry: its index and the leader that wrote it.
 pub type LogId = LogIdOf<Types>;
-/// Raft's vote.
+/// A Raft vote: a term and the candidate or leader of that term.
 pub type Vote = VoteOf<Types>;
-/// Raft's entry.
+/// A Raft log entry.
 pub type Entry = EntryOf<Types>;
-/// A membership and the entry that made it.
+/// A Raft membership, with the id of the log entry that established it.
 pub type Membership = StoredMembershipOf<Types>;
-/// What openraft says about a snapshot.
+/// The metadata of a snapshot: its last log id and its membership.
 pub type SnapshotMeta = SnapshotMetaOf<Types>;
-/// The running core.
+/// A handle to the running openraft core.
 pub type Raft = openraft::Raft<Types, crate::raft::machine::Machine>;
 
-/// A proposal as the log holds it: encoded once by the leader, copied as bytes from there on,
-/// decoded once a replica.
+/// A proposal in the encoded form in which the Raft log stores it.
+///
+/// The leader encodes a proposal once. It is then copied as bytes, and each replica decodes it
+/// once.
 #[derive(Clone)]
 pub struct Logged(Arc<LoggedInner>);
 
-/// Waits for what comes of a proposal.
+/// The channel on which the writer of a proposal waits for its result.
 pub(super) type Writer = oneshot::Sender<Result<Written, GroupError>>;
 
 #[derive(Default)]
 struct LoggedInner {
     bytes: Vec<u8>,
-    /// What the leader encoded, until it is applied. The log keeps entries long after that, and
-    /// needs their bytes only.
+    /// The original proposal, which the leader retains until it is applied to avoid decoding it.
+    /// The log caches entries much longer than that, but needs only their bytes.
     proposal: Mutex<Option<Arc<Proposal>>>,
-    /// Told when the entry is on this master's disk, if a caller asked.
+    /// The sender to notify when the entry is on this master's disk, if a caller requested that.
     synced: Mutex<Option<oneshot::Sender<()>>>,
-    /// The writer, until it is answered: by apply, or by the batcher if the entry does not get
-    /// there.
+    /// The reply channel of a writer that is still waiting. The state machine replies when it
+    /// applies the entry, and the proposal batcher replies if the entry is not applied.
     writer: Mutex<Option<Writer>>,
 }
 
@@ -73,51 +75,56 @@ impl Logged {
         Self(Arc::new(LoggedInner { bytes, ..LoggedInner::default() }))
     }
 
-    /// The proposal. An error means that the entry comes from a newer version, or that the log is
-    /// corrupt.
+    /// Returns the decoded proposal. On the leader, the first call takes the retained original
+    /// instead of decoding it.
+    ///
+    /// Fails if the entry was written by a newer version, or if the log is corrupt.
     pub fn proposal(&self) -> Result<Arc<Proposal>, CodecError> {
-        let kept = self.0.proposal.lock().take();
-        kept.map_or_else(|| saltern_wire::decode(&self.0.bytes).map(Arc::new), Ok)
+        let original = self.0.proposal.lock().take();
+        original.map_or_else(|| saltern_wire::decode(&self.0.bytes).map(Arc::new), Ok)
     }
 
-    /// Hears when the entry is on this master's disk; an error if it is dropped before. Only the
-    /// latest caller hears.
+    /// Returns a receiver that completes when this entry is on this master's disk. The receiver
+    /// gets an error if the entry is dropped first, or if this method is called again.
     pub(super) fn mark(&self) -> oneshot::Receiver<()> {
-        let (synced, hears) = oneshot::channel();
-        *self.0.synced.lock() = Some(synced);
-        hears
+        let (sender, receiver) = oneshot::channel();
+        *self.0.synced.lock() = Some(sender);
+        receiver
     }
 
-    /// Takes the mark, if there is one, to tell the caller that made it.
+    /// Takes the sender that must be notified when this entry is on disk, if a caller is waiting
+    /// for that.
     pub(super) fn take_mark(&self) -> Option<oneshot::Sender<()>> {
         self.0.synced.lock().take()
     }
 
-    /// Has [`Logged::answer`] answer `writer`.
+    /// Attaches the channel on which the proposal's writer waits for the result.
     pub(super) fn for_writer(self, writer: Writer) -> Self {
         *self.0.writer.lock() = Some(writer);
         self
     }
 
-    /// Takes the writer, if it waits on this master and has no answer yet.
+    /// Takes the reply channel of the proposal's writer. Returns `None` if no writer waits on this
+    /// master, or if it already has its reply.
     pub(super) fn take_writer(&self) -> Option<Writer> {
         self.0.writer.lock().take()
     }
 
-    /// Answers that writer, if there is one.
+    /// Sends `outcome` to the proposal's writer, if one is still waiting for a reply.
     pub(super) fn answer(&self, outcome: Result<Written, GroupError>) {
         if let Some(writer) = self.take_writer() {
-            // It may have given up.
+            // The send fails if the writer has given up.
             let _ = writer.send(outcome);
         }
     }
 
-    /// Encoded length, in bytes.
+    /// Returns the length of the encoded proposal in bytes.
     pub fn len(&self) -> usize {
         self.0.bytes.len()
     }
 
-    /// Never true of what [`Logged::new`] made.
+    /// Returns whether the encoding is empty, which is never true for the result of
+    /// [`EncodedProposal::new`].
     pub fn is_empty(&self) -> bool {
         self.0.bytes.is_empty()
     }
@@ -154,19 +161,19 @@ impl<'de> Deserialize<'de> for Logged {
     }
 }
 
-/// What a client of Raft gets for an entry.
+/// The result of a log entry that was committed and applied.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Written {
-    /// The entry's index.
+    /// The log index of the entry.
     pub revision: LogIndex,
-    /// The truth's time at the entry.
+    /// The cluster's logical time at the entry.
     pub time: LogicalTime,
-    /// What apply answered; `None` for entries that hold no proposal, and where the writer has its
-    /// answer already.
+    /// The result of applying the entry's command. It is `None` if the entry holds no proposal, or
+    /// if the result was already sent directly to the writer.
     pub applied: Option<Applied>,
 }
 
-/// An entry as `store::Log` keeps it.
+/// A Raft entry in the form that `saltern_store::Log` can store.
 #[derive(Debug, Clone)]
 pub struct LogRecord(pub Entry);
 
@@ -186,7 +193,7 @@ impl LogEntry for LogRecord {
     }
 }
 
-/// A value of openraft's with our header.
+/// A wrapper that gives an openraft value Saltern's encoding header (kind and version).
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
 struct Packed<T>(T);
@@ -195,12 +202,14 @@ impl<T: Serialize + DeserializeOwned> Encoded for Packed<T> {
     const KIND: u8 = 80;
 }
 
-/// Encodes a value of openraft's.
+/// Encodes an openraft value with Saltern's encoding header, for the disk or the network.
 pub fn pack<T: Serialize + DeserializeOwned>(value: &T) -> Vec<u8> {
     saltern_wire::codec::encode_as::<Packed<T>>(value)
 }
 
-/// Decodes what [`pack`] wrote.
+/// Decodes a value that [`pack`] encoded.
+///
+/// Fails with a description of the problem if the bytes are malformed or come from a newer version.
 pub fn unpack<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     saltern_wire::decode::<Packed<T>>(bytes)
         .map(|packed| packed.0)

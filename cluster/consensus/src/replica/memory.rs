@@ -1,5 +1,7 @@
-//! For tests: masters that share one log in memory. Every command is really applied, to a store of
-//! each; what is missing is Raft, so a write takes no time and only fails when a test says so.
+//! A test cluster whose masters share one in-memory log.
+//!
+//! Every command is applied to each master's own tables. There is no Raft, so a write takes no time
+//! and fails only when a test makes it fail.
 
 use super::Replica;
 use crate::ca::Unsigned;
@@ -23,23 +25,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 
-/// Logical time at which the tests begin: 2026-11-23.
+/// The logical time at which a test cluster starts (2026-11-23), in microseconds since the Unix
+/// epoch.
 const BEGIN_MICROS: u64 = 1_795_392_390_000_000;
 
-/// The cluster's id.
+/// The id of the test cluster.
 pub const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
 
-/// The cluster's CA.
+/// Returns the key pair of the test cluster's CA.
 pub fn ca() -> Identity {
     Identity::from_seed([99; 32])
 }
 
-/// The key of master `id`.
+/// Returns the fixed key pair of the test master `id`.
 pub fn master_key(id: u64) -> Identity {
     Identity::from_seed([u8::try_from(id).expect("a small number"); 32])
 }
 
-/// The certificate of master `id`.
+/// Returns the certificate of the test master `id`, signed by the test CA.
 pub fn certificate(id: u64) -> Signed<Certificate> {
     let certificate = Certificate {
         cluster: CLUSTER,
@@ -54,16 +57,16 @@ pub fn certificate(id: u64) -> Signed<Certificate> {
 /// Returns a signed master list with the ids 1 to `masters`.
 pub(crate) fn master_list(version: u64, masters: u64) -> Signed<MasterList> {
     let record = |id: u64| {
-        let at = |port| Address::new(format!("m{id}"), port);
+        let address = |port| Address::new(format!("m{id}"), port);
         MasterRecord {
             id: MasterId(id),
             name: format!("m{id}"),
             state: MasterState::Active,
             endpoints: Endpoints {
-                fanout: at(4505),
-                session: at(4506),
-                mesh: at(4510),
-                api: at(4511),
+                fanout: address(4505),
+                session: address(4506),
+                mesh: address(4510),
+                api: address(4511),
             },
             region: "eu".into(),
             zone: "a".into(),
@@ -88,20 +91,22 @@ pub(crate) fn master_list(version: u64, masters: u64) -> Signed<MasterList> {
     )
 }
 
-/// What a test may switch, for all masters together.
+/// The state that all masters of a test cluster share: the log and the injected faults.
 struct Shared {
     members: Vec<(Arc<Tables>, Arc<Subscribers>)>,
     log: Vec<Item>,
+    /// The error with which every proposal fails, if a test has set one.
     fail: Option<ProposeError>,
-    /// Whether proposals wait.
+    /// Whether proposals are blocked until the test resumes them.
     stalled: watch::Sender<bool>,
-    /// Every command that was asked for, refused or not.
+    /// Every command that was proposed, whether it succeeded or not.
     asked: Vec<Command>,
-    /// Masters that apply nothing until they confirm, by place, with what they lack.
+    /// The unapplied entries of each lagging master, by its index in `members`. Such a master
+    /// applies nothing until `confirm` is called on it.
     held: BTreeMap<usize, Vec<Item>>,
 }
 
-/// One master of a cluster without Raft.
+/// One master of an in-memory test cluster that runs without Raft.
 #[derive(Clone)]
 pub struct MemoryReplica {
     id: MasterId,
@@ -113,23 +118,25 @@ pub struct MemoryReplica {
 }
 
 impl MemoryReplica {
-    /// So many bootstrapped masters, with ids from 1.
+    /// Bootstraps a test cluster with default settings, and returns its masters. Their ids run from
+    /// 1 to `masters`.
     pub fn bootstrap(masters: u64) -> Vec<Self> {
         Self::bootstrap_with(masters, Settings::default())
     }
 
-    /// The same, with other settings.
+    /// Bootstraps a test cluster with the given settings, and returns its masters. Their ids run
+    /// from 1 to `masters`.
     pub fn bootstrap_with(masters: u64, settings: Settings) -> Vec<Self> {
         let clock = SystemClock::new();
         let mut members = Vec::new();
         for _ in 0..masters {
-            let state = Tables::open(
+            let tables = Tables::open(
                 Arc::new(MemoryEngine::new()),
                 Path::new("/state"),
                 StoreHealth::new(),
             )
             .expect("an empty disk");
-            members.push((state, Arc::new(Subscribers::new(1024))));
+            members.push((tables, Arc::new(Subscribers::new(1024))));
         }
 
         let shared = Shared {
@@ -141,10 +148,11 @@ impl MemoryReplica {
             held: BTreeMap::new(),
         };
 
+        // Give each master a handle that starts with a quorum and with master 1 as the leader.
         let shared = Arc::new(Mutex::new(shared));
-        let member = |(id, (state, effects)): (u64, (Arc<Tables>, Arc<Subscribers>))| Self {
+        let member = |(id, (tables, effects)): (u64, (Arc<Tables>, Arc<Subscribers>))| Self {
             id: MasterId(id),
-            state,
+            state: tables,
             effects,
             shared: Arc::clone(&shared),
             clock: clock.clone(),
@@ -157,8 +165,10 @@ impl MemoryReplica {
             })),
         };
 
-        let all: Vec<Self> = (1..).zip(members).map(member).collect();
-        let found = MasterCommand::Bootstrap {
+        let replicas: Vec<Self> = (1..).zip(members).map(member).collect();
+
+        // Bootstrap the cluster on the first master, and then join the others with a token.
+        let bootstrap = MasterCommand::Bootstrap {
             cluster: CLUSTER,
             ca: ca().public_key(),
             secret_check: vec![1],
@@ -168,27 +178,28 @@ impl MemoryReplica {
             level: saltern_wire::level::LEVEL,
         };
 
-        let first = |command| {
-            all[0].apply(Command::Master(command), None).applied.expect("a fresh cluster")
+        let apply_at_first = |command| {
+            replicas[0].apply(Command::Master(command), None).applied.expect("a fresh cluster")
         };
-        first(found);
+        apply_at_first(bootstrap);
         let secret_hash = [3; 32];
-        first(MasterCommand::Token { secret_hash, ttl_ms: 60_000, uses: 100 });
+        apply_at_first(MasterCommand::Token { secret_hash, ttl_ms: 60_000, uses: 100 });
         for id in 2..=masters {
             let public_key = master_key(id).public_key();
-            first(MasterCommand::Join { secret_hash, name: format!("m{id}"), public_key });
-            first(MasterCommand::MasterList { master_list: master_list(id, id) });
+            apply_at_first(MasterCommand::Join { secret_hash, name: format!("m{id}"), public_key });
+            apply_at_first(MasterCommand::MasterList { master_list: master_list(id, id) });
         }
 
-        all
+        replicas
     }
 
-    /// Applies a command at every master.
+    /// Appends `command` to the log, and applies it on every master that is not lagging.
     pub fn apply(&self, command: Command, request: Option<RequestId>) -> Committed {
         self.apply_as(None, command, request)
     }
 
-    /// The same, on behalf of `actor`.
+    /// Appends `command` to the log on behalf of `actor`, and applies it on every master that is
+    /// not lagging. Injected failures and stalls have no effect on this call.
     pub fn apply_as(
         &self,
         actor: Option<Actor>,
@@ -205,16 +216,17 @@ impl MemoryReplica {
         };
         shared.log.push(item.clone());
 
+        // A lagging master only adds the entry to its backlog.
         let mut committed = None;
         let Shared { members, held, .. } = &mut *shared;
-        for (place, (state, effects)) in members.iter().enumerate() {
-            if let Some(lacking) = held.get_mut(&place) {
-                lacking.push(item.clone());
+        for (position, (tables, effects)) in members.iter().enumerate() {
+            if let Some(backlog) = held.get_mut(&position) {
+                backlog.push(item.clone());
                 continue;
             }
 
             let entry =
-                state.apply(std::slice::from_ref(&item)).expect("the log is whole").remove(0);
+                tables.apply(std::slice::from_ref(&item)).expect("the log is whole").remove(0);
             committed = Some(Committed {
                 revision: entry.revision,
                 time: entry.time,
@@ -226,7 +238,7 @@ impl MemoryReplica {
         committed.expect("a master applies it")
     }
 
-    /// This master falls behind: it applies nothing until it confirms.
+    /// Makes this master lag. It applies no new entries until `confirm` is called on it.
     pub fn hold(&self) {
         self.shared.lock().held.insert(self.place(), Vec::new());
     }
@@ -235,7 +247,8 @@ impl MemoryReplica {
         usize::try_from(self.id.0).expect("a small number") - 1
     }
 
-    /// Accepts a key that this call also submits, and answers its record's number.
+    /// Submits and accepts `key` for `minion`, and returns the ordinal that the minion was
+    /// assigned.
     pub fn enrol(&self, minion: &MinionId, key: &Identity) -> saltern_wire::Ordinal {
         let public_key = key.public_key();
         let submit = KeyCommand::Submit { minion: minion.clone(), public_key, source: None };
@@ -245,7 +258,8 @@ impl MemoryReplica {
         self.state.ordinal_of(minion).expect("just accepted")
     }
 
-    /// Decides about one key.
+    /// Applies a key command, such as accept or reject, to one key of `minion`, and returns the
+    /// result. `command` builds the command from a list that holds only that key.
     pub fn decide(
         &self,
         command: impl FnOnce(Vec<(MinionId, Fingerprint)>) -> KeyCommand,
@@ -259,44 +273,46 @@ impl MemoryReplica {
         .applied
     }
 
-    /// Every proposal fails like this from now on, or none.
-    pub fn fail(&self, how: Option<ProposeError>) {
-        self.shared.lock().fail = how;
+    /// Makes every later proposal fail with `error`. `None` lets proposals succeed again.
+    pub fn fail(&self, error: Option<ProposeError>) {
+        self.shared.lock().fail = error;
     }
 
-    /// Every proposal waits from now on.
+    /// Blocks every later proposal until the test resumes them.
     pub fn stall(&self) {
         self.shared.lock().stalled.send_replace(true);
     }
 
-    /// What waits goes on.
+    /// Resumes the proposals that [`Self::stall`] blocked.
     pub fn flow(&self) {
         self.shared.lock().stalled.send_replace(false);
     }
 
-    /// What was proposed so far.
+    /// Returns every command that was proposed so far, including those that failed.
     pub fn asked(&self) -> Vec<Command> {
         self.shared.lock().asked.clone()
     }
 
-    /// This master's contact to a majority.
+    /// Sets whether this master is in contact with a majority. If `fresh` is false, the master
+    /// reports that its data has been stale for `stale`.
     pub fn set_quorum(&self, fresh: bool, stale: Duration) {
         let stale_ms = (!fresh).then(|| u64::try_from(stale.as_millis()).expect("a short time"));
         let mut quorum = self.quorum.lock();
         *quorum = Quorum { fresh, contact: fresh, stale_ms, ..quorum.clone() };
     }
 
-    /// This master wakes up: a majority can be asked, and no peer has been heard yet.
+    /// Simulates a master that has just woken from a freeze. A majority is reachable, but no
+    /// message from a peer has arrived yet.
     pub fn wake(&self) {
         self.quorum.lock().contact = false;
     }
 
-    /// The masters' common clock.
+    /// Returns the clock that all masters of the test cluster share.
     pub fn clock(&self) -> SystemClock {
         self.clock.clone()
     }
 
-    /// As a part of a master holds it.
+    /// Returns this master as the trait object that a master's components use.
     pub fn replica(&self) -> Arc<dyn Replica> {
         Arc::new(self.clone())
     }
@@ -332,10 +348,10 @@ impl Replica for MemoryReplica {
         LogicalTime::from_unix_micros(BEGIN_MICROS).plus(self.clock.monotonic())
     }
 
-    async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned> {
-        // Without a majority nothing is signed, as with a real one.
+    async fn sign(&self, subject: &Signable) -> Result<Signature, Unsigned> {
+        // As in a real cluster, signing needs a majority.
         self.confirm(Duration::ZERO).await.map_err(|error| Unsigned(error.to_string()))?;
-        Ok(ca().sign_message(&wanted.message(&self.state)?))
+        Ok(ca().sign_message(&subject.message(&self.state)?))
     }
 
     async fn confirm(&self, _within: Duration) -> Result<LogIndex, ProposeError> {
@@ -343,9 +359,9 @@ impl Replica for MemoryReplica {
             return Err(ProposeError::NoQuorum);
         }
 
-        let lacking = self.shared.lock().held.remove(&self.place()).unwrap_or_default();
+        let backlog = self.shared.lock().held.remove(&self.place()).unwrap_or_default();
         self.effects.send(
-            &self.effects.notify_observers(self.state.apply(&lacking).expect("the log is whole")),
+            &self.effects.notify_observers(self.state.apply(&backlog).expect("the log is whole")),
         );
         Ok(self.revision())
     }
@@ -362,13 +378,15 @@ impl Replica for MemoryReplica {
 }
 
 impl MemoryReplica {
+    /// Records `command` as proposed and waits while proposals are stalled. Then applies the
+    /// command, or returns the injected failure.
     async fn carry(
         &self,
         actor: Option<Actor>,
         command: Command,
         request: Option<RequestId>,
     ) -> Result<Committed, ProposeError> {
-        // Others get their turn before a write is done, as with a real one.
+        // Let other tasks run before the write completes, as they would in a real cluster.
         tokio::task::yield_now().await;
         let (fail, mut stalled) = {
             let mut shared = self.shared.lock();

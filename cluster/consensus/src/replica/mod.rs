@@ -1,8 +1,8 @@
-//! What sessions, publishing and watching need of the replicated truth, and nothing more.
+//! The narrow interface to the replicated state that sessions, publishing and job watching use.
 //!
-//! [`crate::handle::Consensus`] is the real one. The trait stands here so that their tests run
-//! against a truth of one master, which really applies every command to a store, without Raft and
-//! its clocks.
+//! [`crate::handle::Consensus`] is the production implementation. The trait exists so that tests
+//! can use an in-memory implementation, which applies every command to real tables without Raft and
+//! its timers.
 
 #[cfg(feature = "testing")]
 pub mod memory;
@@ -19,17 +19,20 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::broadcast;
 
-/// This master's copy of the truth, and the way to change it.
+/// Access to this master's copy of the replicated state, and to the log through which it is
+/// changed.
 #[async_trait::async_trait]
 pub trait Replica: Send + Sync + 'static {
-    /// Which master this is.
+    /// Returns this master's id.
     fn id(&self) -> MasterId;
-    /// What is applied here.
+    /// Returns the tables, which reflect the log entries applied on this master.
     fn tables(&self) -> &Arc<Tables>;
-    /// Every entry as it is applied. A subscriber that lags repairs from the tables.
+    /// Subscribes to every log entry as it is applied. A subscriber that falls behind misses
+    /// entries, and must catch up by reading the tables.
     fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>>;
-    /// At least the entries with an effect that passes the filter, for a subscriber that stays and
-    /// may lag behind by so many.
+    /// Subscribes to the applied log entries that have an effect which passes the filter. Other
+    /// entries may be delivered too. This is meant for long-lived subscribers, which may fall
+    /// behind by the given number of entries.
     fn subscribe_to(
         &self,
         _filter: Filter,
@@ -37,15 +40,18 @@ pub trait Replica: Send + Sync + 'static {
     ) -> broadcast::Receiver<Arc<AppliedEntry>> {
         self.subscribe()
     }
-    /// Has `observer` called with every entry that is applied from now on. It misses none.
+    /// Registers `observer` to be called with every log entry that is applied from now on. Unlike a
+    /// subscriber, an observer never misses an entry.
     fn observe(&self, observer: Observer);
-    /// The newest applied entry.
+    /// Returns the index of the last log entry applied on this master.
     fn revision(&self) -> LogIndex;
-    /// Whether a majority answers.
+    /// Returns the status of this master's contact with a majority of the masters.
     fn quorum(&self) -> Quorum;
-    /// The truth's time, estimated from the last applied entry and this machine's monotonic clock.
+    /// Returns the cluster's logical time, estimated from the last applied entry and this machine's
+    /// monotonic clock.
     fn now(&self) -> LogicalTime;
-    /// Hears of masters that quarantine themselves, where masters hear of each other.
+    /// Subscribes to notices of masters that quarantine themselves, each with the master's id and
+    /// the reason. Returns `None` if the implementation has no links between masters.
     fn quarantined(&self) -> Option<broadcast::Receiver<(MasterId, String)>> {
         None
     }
@@ -54,10 +60,14 @@ pub trait Replica: Send + Sync + 'static {
     fn blocking_runtime(&self) -> Option<Handle> {
         None
     }
-    /// Has a majority of the masters sign with the CA's key.
-    async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned>;
-    /// Waits, at most `within`, until everything that was acknowledged anywhere before the call is
-    /// applied here.
+    /// Signs `subject` with the cluster CA's key, which takes a majority of the masters.
+    ///
+    /// Fails if no majority is reachable or the masters refuse to sign.
+    async fn sign(&self, subject: &Signable) -> Result<Signature, Unsigned>;
+    /// Waits until this master has applied every write that any master acknowledged before this
+    /// call. Returns a log index that covers those writes.
+    ///
+    /// Fails if this cannot be confirmed with a majority before the timeout `within`.
     async fn confirm(&self, within: Duration) -> Result<LogIndex, ProposeError>;
     /// Writes a command to the log, and waits until this master has applied it.
     ///
@@ -111,8 +121,8 @@ impl Replica for Consensus {
         self.group().machine().disk_work().runtime().cloned()
     }
 
-    async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned> {
-        crate::ca::signing::sign(self, wanted).await
+    async fn sign(&self, subject: &Signable) -> Result<Signature, Unsigned> {
+        crate::ca::signing::sign(self, subject).await
     }
 
     async fn confirm(&self, within: Duration) -> Result<LogIndex, ProposeError> {

@@ -1,13 +1,16 @@
-//! One signature with the CA's key, by as many masters as it takes (FROST, RFC 9591).
+//! Threshold signatures with the CA's key (FROST, RFC 9591). Any master can coordinate a signature,
+//! which takes two rounds of requests to the masters that hold shares of the key.
 //!
 //! ```text
-//!   any master ─ BeginSignature ─▶ the holders      the first who answer are the signers; one that failed is asked later
-//!              ─ FinishSignature ─▶ the signers     each judges by its own truth, and answers its part
-//!              ─ adds the parts up, and checks the result
+//!   1. BeginSignature ─▶ all holders   The first to respond become the signers.
+//!                                      A holder that failed before is contacted later.
+//!   2. FinishSignature ─▶ the signers  Each derives the message from its own tables,
+//!                                      and returns a partial signature.
+//!   3. The coordinator combines the partial signatures and verifies the result.
 //! ```
 //!
-//! **Invariant.** What a signer committed to is good for one answer: it is taken out before the
-//! answer is made.
+//! A signer uses its nonces for only one partial signature. It removes them from memory before it
+//! signs.
 
 use super::Unsigned;
 use crate::handle::Consensus;
@@ -23,44 +26,54 @@ use saltern_wire::crypto::{PublicKey, Signature};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a majority may take to sign, elections included.
+/// The total time allowed for obtaining a CA signature, including retries and leader elections.
 const SIGN_WITHIN: Duration = Duration::from_secs(5);
 
-/// How long one master may take to answer.
+/// The timeout for one signing request to another master.
 const ASK_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long a signer may take to make sure that it knows everything that was acknowledged.
+/// The timeout for a signer to catch up with every write that the cluster has acknowledged.
 const CONFIRM_WITHIN: Duration = Duration::from_millis(1500);
 
-/// Pause before the masters are asked again.
+/// The pause between two attempts to obtain a CA signature.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// How much later a signer is asked for each attempt that it spoilt: above the longest round trip
-/// between masters. It is still asked, because the fault may pass and the other holders may be
-/// away.
+/// The delay before contacting a signer, for each attempt that it has caused to fail. It exceeds
+/// the longest round trip between masters, so that other holders respond first. The signer is still
+/// contacted, because its fault may be temporary and the other holders may be offline.
 const DELAY_PER_FAILURE: Duration = Duration::from_millis(300);
 
-/// Who holds the CA's key.
+/// Returns the replicated record of which masters hold shares of the CA's key.
+///
+/// Fails with `NoCluster` if the cluster is not bootstrapped, or if the tables cannot be read.
 pub fn custody(consensus: &Consensus) -> Result<Custody, CaError> {
     let held = consensus.tables().ca_custody()?;
     held.ok_or(CaError::NoCluster)
 }
 
-/// Begins a signature for the master `asker`.
-pub fn begin_here(consensus: &Consensus, asker: MasterId) -> Result<Began, CaError> {
+/// Performs this master's first signing round for the master `requester`. Generates and stores
+/// one-time nonces, and returns the commitment to them.
+///
+/// Fails if the cluster is not bootstrapped or this master has no usable share of the CA key.
+pub fn begin_here(consensus: &Consensus, requester: MasterId) -> Result<Began, CaError> {
     let share = consensus.signer().share(custody(consensus)?.holders.number)?;
     let (nonces, commitment) = commit(&share, &**consensus.entropy())?;
-    let number = consensus.signer().keep_nonces(asker, nonces);
+    let number = consensus.signer().keep_nonces(requester, nonces);
     Ok(Began { number, commitment })
 }
 
-/// This master's part of a signature that `asker` began with it.
+/// Performs this master's second signing round for the master `requester`, and returns the partial
+/// signature. The message to sign is derived from this master's own tables, after catching up with
+/// the log.
+///
+/// Fails with `Rejected` if `requester` did not begin this signature here. Also fails if there is
+/// no quorum, if the tables do not justify the signature, or if this master has no usable share.
 pub async fn finish_here(
     consensus: &Consensus,
-    asker: MasterId,
+    requester: MasterId,
     finish: &Finish,
 ) -> Result<PartialSignature, CaError> {
-    let Some(nonces) = consensus.signer().take_nonces(asker, finish.number) else {
+    let Some(nonces) = consensus.signer().take_nonces(requester, finish.number) else {
         return Err(CaError::Rejected("no such signature was begun here".into()));
     };
 
@@ -75,86 +88,100 @@ pub async fn finish_here(
     Ok(ceremony.sign(&share, consensus.id(), nonces)?)
 }
 
-/// Has a majority sign. Tried again until it does, for a while; an error at once if this master's
-/// truth wants no such signature.
-pub async fn sign(consensus: &Consensus, wanted: &Signable) -> Result<Signature, Unsigned> {
+/// Obtains a CA signature for `subject` from a majority of the masters, retrying for up to five
+/// seconds.
+///
+/// Fails if no attempt succeeds in that time. Fails at once if this master's tables do not justify
+/// such a signature.
+pub async fn sign(consensus: &Consensus, subject: &Signable) -> Result<Signature, Unsigned> {
     let deadline = consensus.clock().monotonic() + SIGN_WITHIN;
-    let mut coordinator = Coordinator { rounds: consensus, wanted, failures: BTreeMap::new() };
+    let mut coordinator =
+        Coordinator { rounds: consensus, wanted: subject, failures: BTreeMap::new() };
     loop {
-        let mut cause = match consensus.confirm(CONFIRM_WITHIN).await {
-            Ok(_) => None,
-            Err(error) => Some(error.to_string()),
+        // Catch up with the log first, since the message is derived from the tables.
+        let reason = match consensus.confirm(CONFIRM_WITHIN).await {
+            Err(error) => error.to_string(),
+            Ok(_) => {
+                let message = subject.message(consensus.tables())?;
+                let custody = custody(consensus)?;
+                let key = ca_of(consensus.tables())?;
+                match coordinator.attempt(&key, &custody.holders, &message).await {
+                    Ok(signature) => return Ok(signature),
+                    Err(reason) => reason,
+                }
+            }
         };
 
-        if cause.is_none() {
-            let message = wanted.message(consensus.tables())?;
-            let custody = custody(consensus)?;
-            let key = ca_of(consensus.tables())?;
-            match coordinator.attempt(&key, &custody.holders, &message).await {
-                Ok(signature) => return Ok(signature),
-                Err(failed) => cause = Some(failed),
-            }
-        }
-
-        if let Some(cause) = cause.filter(|_| consensus.clock().monotonic() >= deadline) {
-            return Err(Unsigned(cause));
+        if consensus.clock().monotonic() >= deadline {
+            return Err(Unsigned(reason));
         }
 
         tokio::time::sleep(AGAIN_AFTER).await;
     }
 }
 
-/// The two questions of one signature, to any holder.
+/// The two requests of the threshold signing protocol, sent to a master that holds a share of the
+/// CA key. Tests implement this trait without a network.
 #[async_trait::async_trait]
 trait Rounds: Sync {
+    /// Requests a commitment to fresh nonces from `holder` (round one).
     async fn begin(&self, holder: MasterId) -> Result<Began, String>;
+    /// Requests a partial signature from `signer` (round two).
     async fn finish(&self, signer: MasterId, finish: Finish) -> Result<PartialSignature, String>;
 }
 
-/// Collects one signature, over as many attempts as it takes.
+/// The coordinator of one CA signature. It tracks failed signers across attempts.
 struct Coordinator<'a> {
     rounds: &'a dyn Rounds,
     wanted: &'a Signable,
-    /// How many attempts each signer has spoilt.
+    /// The number of attempts that each signer has caused to fail.
     failures: BTreeMap<MasterId, u32>,
 }
 
 impl Coordinator<'_> {
+    /// Runs both signing rounds once and returns the signature of `message`.
+    ///
+    /// Fails with a description of the problem. A signer that fails in round two is recorded, so
+    /// that the next attempt prefers others.
     async fn attempt(
         &mut self,
         key: &PublicKey,
         holders: &Holders,
         message: &[u8],
     ) -> Result<Signature, String> {
-        let began = self.choose_signers(holders).await?;
+        let signers = self.choose_signers(holders).await?;
         let commitments: BTreeMap<_, _> =
-            began.iter().map(|(signer, began)| (*signer, began.commitment)).collect();
-        let asked = began.iter().map(|(signer, began)| {
+            signers.iter().map(|(signer, reply)| (*signer, reply.commitment)).collect();
+
+        // Request a partial signature from every signer, passing along the commitments of all of
+        // them.
+        let requests = signers.iter().map(|(signer, reply)| {
             let finish = Finish {
-                number: began.number,
+                number: reply.number,
                 wanted: self.wanted.clone(),
                 commitments: commitments.clone(),
             };
             self.rounds.finish(*signer, finish)
         });
 
-        let answers = futures::future::join_all(asked).await;
+        let results = futures::future::join_all(requests).await;
         let mut parts = BTreeMap::new();
-        let mut failed = Vec::new();
-        for (signer, answer) in began.keys().zip(answers) {
-            match answer {
+        let mut errors = Vec::new();
+        for (signer, result) in signers.keys().zip(results) {
+            match result {
                 Ok(part) => _ = parts.insert(*signer, part),
                 Err(cause) => {
                     *self.failures.entry(*signer).or_default() += 1;
-                    failed.push(format!("master {signer}: {cause}"));
+                    errors.push(format!("master {signer}: {cause}"));
                 }
             }
         }
 
-        if !failed.is_empty() {
-            return Err(failed.join("; "));
+        if !errors.is_empty() {
+            return Err(errors.join("; "));
         }
 
+        // Combine the partial signatures. This also identifies a signer whose part is wrong.
         let signed =
             Ceremony { key, holders, commitments: &commitments, message }.aggregate(&parts);
         if let Err(error @ ThresholdError::WrongPart(signer)) = &signed {
@@ -165,33 +192,37 @@ impl Coordinator<'_> {
         signed.map_err(|error| error.to_string())
     }
 
-    /// The first holders that answer, as many as sign together.
+    /// Requests a nonce commitment from all holders of the CA key, and returns the first valid
+    /// responses, as many as the signing threshold.
+    ///
+    /// Fails with the holders' errors if too few respond.
     async fn choose_signers(&self, holders: &Holders) -> Result<BTreeMap<MasterId, Began>, String> {
         let threshold = usize::from(holders.threshold);
-        let mut answers: FuturesUnordered<_> =
+        let mut responses: FuturesUnordered<_> =
             holders.shares.iter().map(|(holder, _)| self.begin(*holder)).collect();
-        let mut began = BTreeMap::new();
-        let mut failed = Vec::new();
-        while let Some((holder, answer)) = answers.next().await {
-            match answer {
-                Ok(answer) if answer.commitment.is_well_formed() => {
-                    _ = began.insert(holder, answer)
+        let mut signers = BTreeMap::new();
+        let mut errors = Vec::new();
+        while let Some((holder, response)) = responses.next().await {
+            match response {
+                Ok(response) if response.commitment.is_well_formed() => {
+                    _ = signers.insert(holder, response)
                 }
-                Ok(_) => failed.push(format!("master {holder}: its commitment is malformed")),
-                Err(cause) => failed.push(format!("master {holder}: {cause}")),
+                Ok(_) => errors.push(format!("master {holder}: its commitment is malformed")),
+                Err(cause) => errors.push(format!("master {holder}: {cause}")),
             }
 
-            if began.len() == threshold {
-                return Ok(began);
+            if signers.len() == threshold {
+                return Ok(signers);
             }
         }
 
-        let answer = began.len();
-        let held = holders.shares.len();
-        let why = failed.join("; ");
-        Err(format!("{answer} of {held} holders answer and {threshold} are needed ({why})"))
+        let responded = signers.len();
+        let total = holders.shares.len();
+        let reasons = errors.join("; ");
+        Err(format!("{responded} of {total} holders answer and {threshold} are needed ({reasons})"))
     }
 
+    /// Requests a nonce commitment from `holder`, after a delay that grows with its past failures.
     async fn begin(&self, holder: MasterId) -> (MasterId, Result<Began, String>) {
         if let Some(failures) = self.failures.get(&holder) {
             tokio::time::sleep(DELAY_PER_FAILURE * *failures).await;
@@ -225,9 +256,10 @@ impl Rounds for Consensus {
     }
 }
 
-/// What a master answered instead of what was asked for.
-pub(super) fn told(answer: Result<Response, crate::mesh::MeshError>) -> String {
-    match answer {
+/// Returns an error message for a peer's `response` that was not the expected one, or for the
+/// failure to get a response.
+pub(super) fn told(response: Result<Response, crate::mesh::MeshError>) -> String {
+    match response {
         Ok(Response::Failed(cause)) => cause,
         Ok(_) => "it answered with something else; do all masters run one version?".into(),
         Err(error) => error.to_string(),

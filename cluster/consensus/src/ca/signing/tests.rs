@@ -1,4 +1,5 @@
-//! One faulty holder of three, which answers first, does not keep the other two from signing.
+//! Tests that one faulty shareholder out of three cannot prevent the other two from signing, even
+//! if it responds first.
 
 use super::*;
 use parking_lot::Mutex;
@@ -9,9 +10,10 @@ use zeroize::Zeroizing;
 
 const FAULTY: MasterId = MasterId(3);
 
-/// `hello` in an empty context, as `PublicKey::verify` frames it.
+/// The message `hello` with an empty context, framed as `PublicKey::verify` expects.
 const MESSAGE: &[u8] = b"\0hello";
 
+/// The way in which the faulty shareholder misbehaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     Refuses,
@@ -19,6 +21,7 @@ enum Fault {
     MalformedCommitment,
 }
 
+/// Three simulated holders of CA key shares, of which any two can sign. Master 3 is faulty.
 struct Three {
     key: PublicKey,
     holders: Holders,
@@ -29,14 +32,14 @@ struct Three {
 
 impl Three {
     fn with(fault: Fault) -> Self {
-        let whole = Share::whole(&Zeroizing::new([5; 32]));
+        let full_key = Share::whole(&Zeroizing::new([5; 32]));
         let ids = [1, 2, 3].map(MasterId);
         let sharing =
             Sharing { number: 2, dealers: vec![ids[0]], holders: ids.to_vec(), threshold: 2 };
-        let shares = BTreeMap::from(ids.map(|id| (id, whole.part_for(ids[0], id, &sharing))));
+        let shares = BTreeMap::from(ids.map(|id| (id, full_key.part_for(ids[0], id, &sharing))));
         let public = shares.iter().map(|(id, share)| (*id, share.public_key())).collect();
         let holders = Holders { number: 2, threshold: 2, shares: public };
-        Self { key: whole.public_key(), holders, shares, nonces: Mutex::default(), fault }
+        Self { key: full_key.public_key(), holders, shares, nonces: Mutex::default(), fault }
     }
 }
 
@@ -47,6 +50,7 @@ impl Rounds for Three {
             commit(&self.shares[&holder], &SystemEntropy).expect("a share");
         self.nonces.lock().insert(holder, nonces);
 
+        // The honest holders are slower, so the faulty one always responds first.
         if holder != FAULTY {
             tokio::time::sleep(Duration::from_millis(100)).await;
         } else if self.fault == Fault::MalformedCommitment {
@@ -62,6 +66,7 @@ impl Rounds for Three {
             return Err("no".into());
         }
 
+        // The faulty signer signs a different message, which makes its part wrong.
         let message = if signer == FAULTY { b"another".as_slice() } else { MESSAGE };
         let nonces = self.nonces.lock().remove(&signer).expect("begun");
 
@@ -77,25 +82,25 @@ impl Rounds for Three {
 
 #[tokio::test(start_paused = true)]
 async fn a_faulty_signer_that_answers_first_spoils_one_attempt_at_most() {
-    for (fault, first) in [
+    for (fault, first_error) in [
         (Fault::Refuses, Some("master 3: no".to_owned())),
         (Fault::WrongPart, Some(ThresholdError::WrongPart(FAULTY).to_string())),
         (Fault::MalformedCommitment, None),
     ] {
-        let three = Three::with(fault);
-        let wanted = Signable::MasterList(1, 2);
+        let signers = Three::with(fault);
+        let subject = Signable::MasterList(1, 2);
         let mut coordinator =
-            Coordinator { rounds: &three, wanted: &wanted, failures: BTreeMap::new() };
+            Coordinator { rounds: &signers, wanted: &subject, failures: BTreeMap::new() };
         assert_eq!(
-            coordinator.attempt(&three.key, &three.holders, MESSAGE).await.err(),
-            first,
+            coordinator.attempt(&signers.key, &signers.holders, MESSAGE).await.err(),
+            first_error,
             "{fault:?}"
         );
 
         let signature = coordinator
-            .attempt(&three.key, &three.holders, MESSAGE)
+            .attempt(&signers.key, &signers.holders, MESSAGE)
             .await
             .expect("the others sign");
-        assert_eq!(three.key.verify("", b"hello", &signature), Ok(()), "{fault:?}");
+        assert_eq!(signers.key.verify("", b"hello", &signature), Ok(()), "{fault:?}");
     }
 }
