@@ -1,15 +1,15 @@
-//! Jobs out, returns in, and which minion is attached where.
+//! Delivers jobs to minions, collects their returns, and tracks which master each minion uses.
 //!
 //! ```text
 //!   submit ─▶ log ─▶ publish ─▶ minions ─▶ sessions ─▶ inbox ─▶ log ─▶ watch
 //! ```
 //!
-//! **Invariants.** Each master publishes what it applies to the minions that are attached to it.
-//! Applied entries are hints: a subscriber that missed some repairs itself from the tables.
-//! [`presence`] stays in memory.
+//! Each master publishes the jobs that it applies to the minions attached to it. Notifications of
+//! applied entries are only hints, so a subscriber that misses some catches up from the tables.
+//! [`presence`] is held in memory and is not written to the log.
 //!
-//! **It refuses** to know about Raft, the membership of masters, or HTTP: it holds a
-//! [`saltern_consensus::replica::Replica`].
+//! This crate does not depend on Raft, the membership of masters or HTTP. It reaches the replicated
+//! state only through [`saltern_consensus::replica::Replica`].
 
 pub mod inbox;
 pub mod presence;

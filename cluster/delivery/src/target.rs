@@ -1,18 +1,21 @@
-//! Tells an operator why a target failed, or why it missed some of the ids that it lists.
+//! Explains to an operator why a target failed, or why it did not match some of the ids that it
+//! lists.
 
 use saltern_store::Tables;
 use saltern_store::view::SelectError;
 use saltern_wire::MinionId;
 use saltern_wire::api::{ApiError, ApiErrorCode, Missing};
 
-/// Why these ids, which a target lists, are not among its minions.
-pub fn explain_unmatched(state: &Tables, ids: &[MinionId]) -> Vec<Missing> {
+/// Returns, for each minion id that a target lists but did not match, an explanation based on the
+/// status of that minion's key.
+pub fn explain_unmatched(tables: &Tables, ids: &[MinionId]) -> Vec<Missing> {
     ids.iter()
-        .map(|id| Missing::unmatched(id.clone(), state.key(id).map(|key| key.state)))
+        .map(|id| Missing::unmatched(id.clone(), tables.key(id).map(|key| key.state)))
         .collect()
 }
 
-/// Converts `error` to a failure of the API.
+/// Converts a failure to resolve a target into an API error. A storage error is `Internal`, and all
+/// others are `Invalid`.
 pub fn failure_of_selection(error: SelectError) -> ApiError {
     let code = match error {
         SelectError::Store(_) => ApiErrorCode::Internal,

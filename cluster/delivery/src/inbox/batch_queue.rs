@@ -1,61 +1,65 @@
-//! Queues items for the log and decides when a batch is proposed: the pure half of the inbox.
+//! Queues items for the log and decides when to propose a batch. This part of the inbox does no
+//! I/O.
 //!
-//! There is no linger. While fewer than `eager_max` entries are under way, whatever waits goes into
-//! the next one at once; while fewer than `in_flight_max` are, it goes once it fills half an entry;
-//! otherwise it piles up and the next entry is the larger for it. So a lone return pays no delay,
-//! what trickles in does not become an entry each, and a burst pays one fsync for hundreds.
+//! No timer delays a batch. While fewer than `eager_max` batches are in flight, queued items are
+//! proposed at once. While fewer than `in_flight_max` are, items are proposed once they fill half a
+//! batch. Otherwise they accumulate and make the next batch larger. So a lone return is not
+//! delayed, a trickle does not cost one log entry per item, and a burst shares one fsync among
+//! hundreds.
 //!
-//! Every sender has a queue of its own, and queues are served in turn, [`QUANTUM_BYTES`] each
-//! (deficit round robin, Shreedhar and Varghese 1995): a minion that sends without end delays only
-//! itself.
+//! Each sender has its own queue. The queues are served in turn, [`QUANTUM_BYTES`] at a time
+//! (deficit round robin, Shreedhar and Varghese 1995), so a minion that floods the master delays
+//! only itself.
 //!
-//! **Invariants.** First in, first out within a queue. A batch is never empty and within both
-//! bounds, unless its one item alone is larger. While others wait, no queue gets more than a
-//! quantum and one item ahead of them.
+//! A sender's items stay in order. A batch is never empty, and respects the limits on items and
+//! bytes unless it consists of one oversized item. While other senders wait, no sender gets ahead
+//! of them by more than one quantum and one item.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// What a line may send when its turn comes, in bytes: about a hundred ordinary returns. The
-/// largest part of a return waits for sixteen turns.
+/// The number of bytes that a sender may add to batches per round, which is about a hundred
+/// ordinary returns. The largest part of a return has to wait for sixteen rounds.
 const QUANTUM_BYTES: usize = 16 * 1024;
 
-/// How large a batch may be and how many may be under way.
+/// The limits on the size of a batch and on the number of batches in flight.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
-    /// Most items of one batch.
+    /// The maximum number of items in one batch.
     pub items_max: usize,
-    /// Most bytes of one batch.
+    /// The maximum size of one batch in bytes.
     pub bytes_max: usize,
-    /// Most batches under way.
+    /// The maximum number of batches in flight.
     pub in_flight_max: usize,
-    /// Most batches under way beside which a small one goes as well.
+    /// The number of batches in flight from which the next batch must be at least half full to
+    /// start.
     pub eager_max: usize,
 }
 
-/// Items in lines, one a sender.
+/// A queue that groups items into batches, sharing each batch fairly among the senders.
 #[derive(Debug)]
 pub struct BatchQueue<T> {
     bounds: Bounds,
     lines: BTreeMap<u32, Line<T>>,
-    /// Senders whose line is not empty, in the order of their turns.
+    /// The senders that have queued items, in the order in which they will be served.
     turns: VecDeque<u32>,
-    /// Whether the line in front has been given its quantum.
+    /// Whether the first sender in the rotation has received its quantum for this round.
     given: bool,
     len: usize,
-    /// What all that waits weighs, in bytes.
+    /// The total size of the queued items in bytes.
     bytes: usize,
     in_flight: usize,
 }
 
+/// The queued items of one sender, each with its size in bytes.
 #[derive(Debug)]
 struct Line<T> {
     items: VecDeque<(T, usize)>,
-    /// Bytes that it may still send.
+    /// The number of bytes that the sender may still add to batches.
     credit: usize,
 }
 
 impl<T> BatchQueue<T> {
-    /// An empty queue.
+    /// Creates an empty queue with the given limits.
     pub fn new(bounds: Bounds) -> Self {
         Self {
             bounds,
@@ -68,18 +72,19 @@ impl<T> BatchQueue<T> {
         }
     }
 
-    /// One more item of `sender`, of so many bytes.
+    /// Adds `item`, whose size is `bytes`, to the end of the queue of `sender`.
     pub fn push(&mut self, sender: u32, item: T, bytes: usize) {
-        let line = self.lines.entry(sender).or_insert_with(|| {
+        let queue = self.lines.entry(sender).or_insert_with(|| {
             self.turns.push_back(sender);
             Line { items: VecDeque::new(), credit: 0 }
         });
-        line.items.push_back((item, bytes));
-        (self.len, self.bytes) = (self.len + 1, self.bytes.saturating_add(bytes));
+        queue.items.push_back((item, bytes));
+        self.len += 1;
+        self.bytes = self.bytes.saturating_add(bytes);
     }
 
-    /// The next batch, which is under way from now on; `None` if nothing waits or enough is under
-    /// way.
+    /// Removes and returns the next batch, which counts as in flight until the caller reports its
+    /// completion. Returns `None` if nothing is queued or too many batches are in flight.
     pub fn poll_batch(&mut self) -> Option<Vec<T>> {
         if self.in_flight >= self.bounds.in_flight_max
             || (self.in_flight >= self.bounds.eager_max && !self.is_half_full())
@@ -88,30 +93,36 @@ impl<T> BatchQueue<T> {
         }
 
         let mut batch = Vec::new();
-        let mut total = 0;
+        let mut batch_bytes = 0;
         while let Some(sender) = self.turns.front().copied() {
-            let Some(line) = self.lines.get_mut(&sender) else {
+            let Some(queue) = self.lines.get_mut(&sender) else {
                 self.turns.pop_front();
                 continue;
             };
-            if !std::mem::replace(&mut self.given, true) {
-                line.credit += QUANTUM_BYTES;
+
+            // A sender gets one quantum per round, even if its turn spans several batches.
+            if !self.given {
+                self.given = true;
+                queue.credit += QUANTUM_BYTES;
             }
 
+            // Take the sender's items while its credit lasts and the batch has space.
             let mut full = false;
             while let Some((item, bytes)) =
-                line.items.pop_front_if(|(_, bytes)| *bytes <= line.credit)
+                queue.items.pop_front_if(|(_, bytes)| *bytes <= queue.credit)
             {
-                let fits =
-                    batch.len() < self.bounds.items_max && total + bytes <= self.bounds.bytes_max;
+                let fits = batch.len() < self.bounds.items_max
+                    && batch_bytes + bytes <= self.bounds.bytes_max;
                 if !batch.is_empty() && !fits {
-                    line.items.push_front((item, bytes));
+                    queue.items.push_front((item, bytes));
                     full = true;
                     break;
                 }
 
-                (line.credit, total) = (line.credit - bytes, total + bytes);
-                (self.len, self.bytes) = (self.len - 1, self.bytes.saturating_sub(bytes));
+                queue.credit -= bytes;
+                batch_bytes += bytes;
+                self.len -= 1;
+                self.bytes = self.bytes.saturating_sub(bytes);
                 batch.push(item);
             }
 
@@ -119,11 +130,12 @@ impl<T> BatchQueue<T> {
                 break;
             }
 
+            // Move on to the next sender.
             self.turns.pop_front();
             self.given = false;
 
-            if line.items.is_empty() {
-                // What it did not use is not saved up for later.
+            if queue.items.is_empty() {
+                // A sender with no more items loses its unused credit.
                 self.lines.remove(&sender);
             } else {
                 self.turns.push_back(sender);
@@ -142,17 +154,17 @@ impl<T> BatchQueue<T> {
         self.len >= self.bounds.items_max / 2 || self.bytes >= self.bounds.bytes_max / 2
     }
 
-    /// A batch is no longer under way.
+    /// Records that a batch is no longer in flight, whether it succeeded or failed.
     pub fn handle_landed(&mut self) {
         self.in_flight = self.in_flight.saturating_sub(1);
     }
 
-    /// How many items wait.
+    /// Returns the number of queued items.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether nothing waits.
+    /// Returns whether no items are queued.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -193,11 +205,13 @@ mod tests {
             eager_max: 2,
         });
 
+        // The first two items each become a batch at once.
         for item in 0..2 {
             batch_queue.push(1, item, 1);
             assert_eq!(batch_queue.poll_batch(), Some(vec![item]));
         }
 
+        // With two batches in flight, items wait until they fill half a batch.
         for item in 2..5 {
             batch_queue.push(1, item, 1);
             assert_eq!(batch_queue.poll_batch(), None, "{item}");
@@ -208,6 +222,7 @@ mod tests {
         batch_queue.push(1, 6, 50);
         assert_eq!(batch_queue.poll_batch(), Some(vec![6]), "half of its bytes");
 
+        // A small batch starts only when fewer than two are in flight.
         batch_queue.push(1, 7, 1);
         batch_queue.handle_landed();
         batch_queue.handle_landed();
@@ -247,6 +262,8 @@ mod tests {
             eager_max: usize::MAX,
         });
 
+        // Sender 1 floods with large items and sender 2 with small ones. Then thirty others queue
+        // one item each. Each item is a pair of its sender and its size.
         for _ in 0..100 {
             batch_queue.push(1, (1, LARGE), LARGE);
         }
@@ -266,13 +283,17 @@ mod tests {
 
         let first: Vec<_> = batches[0].iter().filter(|(sender, _)| *sender >= 10).collect();
         assert_eq!(first.len(), 30, "every minion that sends little is in the first entry");
-        let all: usize = batches.iter().map(Vec::len).sum();
-        assert_eq!(all, 100 + 10_000 + 30, "nothing is lost");
+        let total_items: usize = batches.iter().map(Vec::len).sum();
+        assert_eq!(total_items, 100 + 10_000 + 30, "nothing is lost");
 
-        // While both floods wait they get the same number of bytes, within an item.
+        // While both floods are queued, they get the same number of bytes, give or take one item.
         let early: Vec<_> = batches[..8].iter().flatten().collect();
         let bytes = |sender| {
-            early.iter().filter(|(of, _)| *of == sender).map(|(_, bytes)| bytes).sum::<usize>()
+            early
+                .iter()
+                .filter(|(item_sender, _)| *item_sender == sender)
+                .map(|(_, bytes)| bytes)
+                .sum::<usize>()
         };
         assert!(
             bytes(1).abs_diff(bytes(2)) <= LARGE + 2 * QUANTUM_BYTES,
@@ -293,6 +314,8 @@ mod tests {
 
         let mut sent = BTreeMap::<u32, Vec<usize>>::new();
         let mut taken = BTreeMap::<u32, Vec<usize>>::new();
+
+        // Queue items of scattered sizes from 13 senders, taking a batch after every third item.
         for round in 0..2000_usize {
             let sender = u32::try_from((round * 7919) % 13).expect("small");
             batch_queue.push(sender, (sender, round), (round * 104_729) % 5000);
@@ -304,6 +327,7 @@ mod tests {
             }
         }
 
+        // Drain the rest.
         while let Some(batch) = batch_queue.poll_batch() {
             assert!(batch.len() <= 7);
             for (sender, round) in batch {

@@ -1,5 +1,5 @@
-//! What is batched on its way into the log: acceptances with parts of returns, mine values that
-//! have not changed.
+//! The two kinds of items that the inbox writes to the log in batches. One is job acceptances
+//! together with parts of returns. The other is new stamps for unchanged mine values.
 
 use super::batch_queue::Bounds;
 use super::{EAGER_ENTRIES_MAX, ENTRIES_IN_FLIGHT_MAX, ITEM_OVERHEAD_BYTES};
@@ -9,61 +9,64 @@ use saltern_wire::limits::{RETURN_BATCH_BYTES_MAX, RETURNS_PER_ENTRY_MAX};
 use saltern_wire::{JobId, Ordinal, fault_point};
 use std::collections::BTreeSet;
 
-/// Most acceptances of one entry: at about 40 bytes each they stay well below the largest log
-/// entry.
+/// The maximum number of job acceptances in one log entry. At about 40 bytes each, they stay well
+/// below the size limit of an entry.
 const ACCEPTS_PER_ENTRY_MAX: usize = 4096;
 
-/// Most affirmed mine values of one entry: at up to 180 bytes each they stay well below the largest
-/// log entry.
+/// The maximum number of stamp updates for unchanged mine values in one log entry. At up to 180
+/// bytes each, they stay well below the size limit of an entry.
 const AFFIRMS_PER_ENTRY_MAX: usize = 1024;
 
-/// A sort of item that is batched.
+/// A kind of item that the inbox writes to the log in batches.
 pub(super) trait Kind: Send + 'static {
-    /// One item.
+    /// The type of one item.
     type Item: Clone + Send + 'static;
-    /// What its sender learns.
+    /// The result for one item, which is returned to its sender.
     type Verdict: Send + 'static;
-    /// How large a batch may be.
+    /// The limits on the size and number of batches.
     const BOUNDS: Bounds;
-    /// What an item weighs, in bytes.
+    /// Returns the number of bytes that `item` counts towards the size of a batch.
     fn weight(item: &Self::Item) -> usize;
-    /// Whether the truth has a verdict of its own for the item.
+    /// Returns whether the state machine's reply contains a separate result for this item.
     fn is_judged(_: &Self::Item) -> bool {
         false
     }
-    /// The command for a batch.
+    /// Builds the command that writes a batch of items to the log.
     fn command(items: Vec<Self::Item>) -> Command;
-    /// One verdict an item, in order, of which these are judged; `None` if the reply does not fit
-    /// the question.
-    fn verdicts(reply: Reply, judged: &[bool]) -> Option<Vec<Self::Verdict>>;
+    /// Splits the state machine's reply into one result per item, in order. `has_own_verdict` marks
+    /// the items for which the reply contains a separate result. Returns `None` if the reply does
+    /// not match.
+    fn verdicts(reply: Reply, has_own_verdict: &[bool]) -> Option<Vec<Self::Verdict>>;
 }
 
-/// Acceptances of jobs and parts of returns, of many minions in one entry.
+/// The batch kind for job acceptances and parts of returns. One log entry holds those of many
+/// minions.
 pub(super) enum Deliveries {}
 
-/// One of them.
+/// A minion's report about a job: an acceptance or a part of its return.
 #[derive(Debug, Clone)]
 pub(super) enum Delivery {
-    /// A minion has a job on its disk.
+    /// The minion has stored the job on its disk.
     Accepted(JobId, Ordinal),
-    /// A minion returned something.
+    /// The minion sent one part of a return.
     Part(Ordinal, ReturnPart),
 }
 
-/// What becomes of one.
+/// The result of writing a job acceptance or a part of a return to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Delivered {
-    /// The acceptance stands, or the answer that came with it does.
+    /// The acceptance was recorded, or was superseded by a complete return in the same batch.
     Accepted,
-    /// The verdict on a part.
+    /// The state machine's result for a part of a return.
     Recorded(Recorded),
 }
 
-/// What a part weighs at least: so many of them fill an entry in number and in bytes at the same
-/// time.
+/// The minimum size in bytes that a part of a return counts towards a batch. With it, the byte
+/// limit also enforces the limit on the number of parts in an entry.
 const PART_WEIGHT_MIN: usize = RETURN_BATCH_BYTES_MAX / RETURNS_PER_ENTRY_MAX;
 
-/// What an acceptance weighs: its part of an entry that holds nothing else.
+/// The size in bytes that an acceptance counts towards a batch. It is one acceptance's share of an
+/// entry that is full of them.
 const ACCEPT_WEIGHT: usize = RETURN_BATCH_BYTES_MAX / ACCEPTS_PER_ENTRY_MAX;
 
 impl Kind for Deliveries {
@@ -87,25 +90,27 @@ impl Kind for Deliveries {
         matches!(item, Delivery::Part(..))
     }
 
-    /// Called right before a batch is proposed. An acceptance beside its own whole answer says
-    /// nothing more.
+    /// Builds the command for a batch, right before it is proposed. An acceptance is omitted if the
+    /// batch holds the same minion's complete return for that job, which implies it.
     fn command(items: Vec<Delivery>) -> Command {
         let mut accepted = Vec::new();
         let mut returns = Vec::new();
-        let mut answered = BTreeSet::new();
+        let mut fully_returned = BTreeSet::new();
         for item in items {
             match item {
                 Delivery::Accepted(jid, ordinal) => accepted.push((jid, ordinal)),
                 Delivery::Part(ordinal, part) => {
                     if part.parts == 1 {
-                        answered.insert((part.jid, ordinal));
+                        fully_returned.insert((part.jid, ordinal));
                     }
                     returns.push((ordinal, part));
                 }
             }
         }
 
-        accepted.retain(|acceptance| !answered.contains(acceptance));
+        accepted.retain(|acceptance| !fully_returned.contains(acceptance));
+
+        // Use the narrowest command that holds the batch.
         if returns.is_empty() {
             return Command::Job(JobCommand::Accept { accepted });
         }
@@ -118,8 +123,9 @@ impl Kind for Deliveries {
         Command::Job(JobCommand::Deliver { accepted, returns })
     }
 
-    /// Called once a batch is committed, before any caller is answered.
-    fn verdicts(reply: Reply, judged: &[bool]) -> Option<Vec<Delivered>> {
+    /// Splits the reply to a committed batch into one result per item, before any caller gets its
+    /// reply. Returns `None` if the reply does not have exactly one result per part of a return.
+    fn verdicts(reply: Reply, has_own_verdict: &[bool]) -> Option<Vec<Delivered>> {
         let mut recorded = match reply {
             Reply::Recorded(verdicts) => {
                 fault_point!("return.commit.after");
@@ -131,16 +137,22 @@ impl Kind for Deliveries {
             }
         };
 
-        let verdict = |judged: &bool| match judged {
-            true => recorded.next().map(Delivered::Recorded),
-            false => Some(Delivered::Accepted),
-        };
-        let verdicts: Option<Vec<_>> = judged.iter().map(verdict).collect();
-        verdicts.filter(|_| recorded.next().is_none())
+        let mut verdicts = Vec::with_capacity(has_own_verdict.len());
+        for &is_part in has_own_verdict {
+            let verdict =
+                if is_part { Delivered::Recorded(recorded.next()?) } else { Delivered::Accepted };
+            verdicts.push(verdict);
+        }
+
+        if recorded.next().is_some() {
+            return None;
+        }
+        Some(verdicts)
     }
 }
 
-/// Mine values that have not changed, with what each weighs: applying one writes its value again.
+/// The batch kind for new stamps of unchanged mine values. Each item carries the size of its value,
+/// because applying the new stamp rewrites the stored value.
 pub(super) enum Affirms {}
 
 impl Kind for Affirms {
@@ -162,7 +174,7 @@ impl Kind for Affirms {
         Command::Mine(MineCommand::Affirm { affirmed })
     }
 
-    fn verdicts(_: Reply, judged: &[bool]) -> Option<Vec<()>> {
-        Some(vec![(); judged.len()])
+    fn verdicts(_: Reply, has_own_verdict: &[bool]) -> Option<Vec<()>> {
+        Some(vec![(); has_own_verdict.len()])
     }
 }

@@ -1,21 +1,23 @@
-//! Returns, acceptances and mine values on their way from all sessions into the log, in batches.
+//! Writes the returns, job acceptances and mine values from all minion sessions to the log, in
+//! batches.
 //!
 //! ```text
-//!   sessions ── accept, record ──▶ budget ──▶ BatchQueue, fair by minion ──▶ one proposal for hundreds ──▶ each waiter its own verdict
-//!            ── report ──────────▶ budget ──▶ unchanged: the stamp alone, the same way · changed: one proposal a minion
+//!   accept, record ──▶ budget ──▶ BatchQueue (fair by minion) ──▶ one proposal for hundreds
+//!   report ──────────▶ budget ─┬▶ unchanged value: only its stamp, batched in the same way
+//!                              └▶ changed value: one proposal per minion
 //! ```
 //!
-//! * [`saltern_consensus::admission::budget`] bounds the bytes held, [`batch_queue`] decides the
-//!   order, [`kind`] what is batched.
+//! [`saltern_consensus::admission::budget`] limits the bytes held in memory, [`batch_queue`]
+//! decides the order of the items, and [`kind`] defines the kinds of items that are batched.
 //!
-//! **Invariants.** Every waiter is answered exactly once: with its own verdict if its entry was
-//! applied, with a refusal otherwise. A call whose deadline passes while all of it still waits is
-//! dropped before it is proposed and refused as busy; once part of it may be in a log its outcome
-//! is *unknown*. Every call here is harmless to repeat. If the truth refuses a batch of many, each
-//! item is proposed alone, so that one wrong item does not fail the others.
+//! Every caller gets exactly one reply: the result for its own items if they were applied, and an
+//! error otherwise. If a call's deadline passes while all its items are still queued, they are
+//! dropped and the call fails as busy. Once any of them may be in a log, the outcome is *unknown*
+//! instead. Every call is safe to repeat. If the state machine rejects a batch of several items,
+//! each is proposed alone, so that one invalid item does not fail the others.
 //!
-//! **It refuses** to hold more than [`ROOM_BYTES`] of what minions sent: they keep it on their
-//! disks and come back.
+//! The inbox holds at most [`CAPACITY_BYTES`] of data and rejects calls beyond that. Minions keep
+//! the data on their disks and retry.
 
 pub mod batch_queue;
 mod kind;
@@ -45,35 +47,39 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Most bytes of returns, acceptances and mine values that wait or are under way: four of the
-/// largest returns, and more than the log takes in a second.
+/// The maximum total size in bytes of the returns, acceptances and mine values that are queued or
+/// being written. It fits four of the largest returns, and is more than the log writes in a second.
 pub const ROOM_BYTES: usize = 64 * 1024 * 1024;
 
-/// Items on their way to a batch queue, which accepts all of them: their size is bounded by
-/// [`ROOM_BYTES`].
+/// The capacity, in items, of the channel to each batching task. The task queues every item that it
+/// receives, because [`CAPACITY_BYTES`] already limits their total size.
 const QUEUE_MAX: usize = 16 * 1024;
 
-/// Most entries under way at one time: enough to keep the log's fsyncs and one round trip busy, few
-/// enough for batches to form.
+/// The maximum number of log entries that are being written at a time. It is high enough to keep
+/// the log's fsyncs and the network busy, and low enough for batches to form.
 const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
-/// Entries under way beside which a small one goes as well: what trickles in waits for one of them
-/// at most, and costs half as many entries.
+/// The number of entries in flight below which even a small batch is proposed at once. A trickle of
+/// items then waits for at most one entry to finish, and needs half as many entries.
 const EAGER_ENTRIES_MAX: usize = 2;
 
-/// What an item weighs beyond its body, in bytes: its names and digest, and its place in a line.
+/// The bytes that each item is charged in addition to its body, for its names, its digest and its
+/// slot in a queue.
 const ITEM_OVERHEAD_BYTES: usize = 128;
 
-/// When a minion may come back to a full inbox, in milliseconds.
+/// The time in milliseconds after which a minion should retry when the inbox is busy.
 const RETRY_AFTER_MS: u64 = 250;
 
-/// When a minion may come back to a cluster whose disks run out of room, in milliseconds: an
-/// operator has to free some first.
+/// The time in milliseconds after which a minion should retry when the cluster is out of disk
+/// space. It is long because an operator has to free some space first.
 const NO_ROOM_RETRY_AFTER_MS: u64 = 5_000;
-/// Times that a mine value is looked at again because another master wrote it meanwhile.
+/// The maximum number of attempts to update only the stamp of an unchanged mine value. An attempt
+/// fails if another master writes the value meanwhile. After the last attempt, the full value is
+/// written.
 const AFFIRM_ATTEMPTS: u32 = 3;
 
-/// The way of what minions send into the log. Cheap to clone.
+/// A handle for writing minions' returns, job acceptances and mine values to the log in batches. It
+/// is cheap to clone.
 #[derive(Clone)]
 pub struct Inbox {
     replica: Arc<dyn Replica>,
@@ -81,21 +87,23 @@ pub struct Inbox {
     rejections: Arc<RejectionLog>,
     deliveries: mpsc::Sender<Waiting<Deliveries>>,
     affirms: mpsc::Sender<Waiting<Affirms>>,
+    /// The permits that limit concurrent proposals of changed mine values.
     reports: Arc<Semaphore>,
+    /// The memory budget, shared fairly among minions by ordinal.
     room: FairBudget<u32>,
 }
 
-/// Who asks, and how long it waits.
+/// The minion on whose behalf an inbox call is made, and the call's deadline.
 #[derive(Debug, Clone, Copy)]
 pub struct Asker {
-    /// The minion's number.
+    /// The minion's ordinal.
     pub ordinal: Ordinal,
-    /// When it no longer waits, by this master's monotonic clock.
+    /// The time at which the minion stops waiting, on this master's monotonic clock.
     pub deadline: Duration,
 }
 
 impl Inbox {
-    /// Starts the loops that batch, until `cancel`.
+    /// Creates the inbox and spawns its batching tasks, which run until `cancel` is triggered.
     pub fn start(
         replica: Arc<dyn Replica>,
         clock: Arc<dyn Clock>,
@@ -121,30 +129,37 @@ impl Inbox {
         }
     }
 
-    /// Records parts of returns; one verdict a part, in order, and a revision that holds them all.
+    /// Writes parts of a minion's returns to the log. Returns one result per part, in order, and a
+    /// log index at which all of them are applied.
+    ///
+    /// Fails with `Busy` if the inbox is full or the deadline passes before anything is proposed,
+    /// and with `Unknown` if parts may have been written. Also fails without a quorum or if the
+    /// command is rejected.
     pub async fn record(
         &self,
-        asker: Asker,
+        caller: Asker,
         parts: Vec<ReturnPart>,
     ) -> Result<(Vec<Recorded>, LogIndex), CallError> {
         if planted::is(Planted::ReturnAckedBeforeCommit) {
             let inbox = self.clone();
             let early = vec![Recorded::Committed; parts.len()];
-            tokio::spawn(async move { inbox.commit(asker, parts).await });
+            tokio::spawn(async move { inbox.commit(caller, parts).await });
             return Ok((early, self.replica.revision()));
         }
-        self.commit(asker, parts).await
+        self.commit(caller, parts).await
     }
 
+    /// Queues the parts of returns and waits until they are committed and applied.
     async fn commit(
         &self,
-        asker: Asker,
+        caller: Asker,
         parts: Vec<ReturnPart>,
     ) -> Result<(Vec<Recorded>, LogIndex), CallError> {
         let weight = parts.iter().map(|part| part.body.len() + ITEM_OVERHEAD_BYTES).sum();
-        let place = self.make_room(asker, weight)?;
-        let items = parts.into_iter().map(|part| Delivery::Part(asker.ordinal, part));
-        let (verdicts, revision) = self.through(&self.deliveries, asker, place, items).await?;
+        let reservation = self.make_room(caller, weight)?;
+        let items = parts.into_iter().map(|part| Delivery::Part(caller.ordinal, part));
+        let (verdicts, revision) =
+            self.through(&self.deliveries, caller, reservation, items).await?;
         let recorded = verdicts.into_iter().filter_map(|verdict| match verdict {
             Delivered::Recorded(recorded) => Some(recorded),
             Delivered::Accepted => None,
@@ -152,80 +167,97 @@ impl Inbox {
         Ok((recorded.collect(), revision))
     }
 
-    /// Replicates that a minion has these jobs on its disk.
-    pub async fn accept(&self, asker: Asker, jobs: Vec<JobId>) -> Result<LogIndex, CallError> {
-        let place = self.make_room(asker, jobs.len() * ITEM_OVERHEAD_BYTES)?;
-        let items = jobs.into_iter().map(|jid| Delivery::Accepted(jid, asker.ordinal));
-        self.through(&self.deliveries, asker, place, items).await.map(|(_, revision)| revision)
+    /// Records in the log that a minion has stored `jobs` on its disk. Returns a log index at which
+    /// the record is applied.
+    ///
+    /// Fails with `Busy` if the inbox is full or the deadline passes before anything is proposed,
+    /// and with `Unknown` if the record may have been written. Also fails without a quorum or if
+    /// the command is rejected.
+    pub async fn accept(&self, caller: Asker, jobs: Vec<JobId>) -> Result<LogIndex, CallError> {
+        let reservation = self.make_room(caller, jobs.len() * ITEM_OVERHEAD_BYTES)?;
+        let items = jobs.into_iter().map(|jid| Delivery::Accepted(jid, caller.ordinal));
+        self.through(&self.deliveries, caller, reservation, items)
+            .await
+            .map(|(_, revision)| revision)
     }
 
-    /// Replicates mine values of a minion. Of those that the truth holds already only the stamp is:
-    /// without it an older value that is still on its way through another master would take their
-    /// place.
+    /// Writes a minion's mine values to the log, and returns a log index at which they are applied.
+    ///
+    /// If a value is unchanged, only its new stamp (its version) is written. Without the new stamp,
+    /// an older value that is still in transit through another master could overwrite it.
+    ///
+    /// Fails with `Busy` if the inbox is full, the deadline passes or the mine cannot be read, and
+    /// with `Unknown` if values may have been written. Also fails without a quorum or if the
+    /// command is rejected.
     pub async fn report(
         &self,
-        asker: Asker,
+        caller: Asker,
         reports: Vec<MineReport>,
     ) -> Result<LogIndex, CallError> {
-        let place = self.make_room(asker, reports.iter().map(weight_of).sum())?;
+        let reservation = self.make_room(caller, reports.iter().map(weight_of).sum())?;
         let mut revision = self.replica.revision();
-        let mut left = reports;
+        let mut remaining = reports;
         for attempt in 0..=AFFIRM_ATTEMPTS {
-            let mut same = Vec::new();
-            let mut news = Vec::new();
-            for report in left {
-                match self.compare(asker.ordinal, &report)? {
+            // Sort the reports by what must be written. The last attempt writes full values.
+            let mut unchanged = Vec::new();
+            let mut changed = Vec::new();
+            for report in remaining {
+                match self.compare(caller.ordinal, &report)? {
                     Compared::Old => {}
                     Compared::Same(affirmation) if attempt < AFFIRM_ATTEMPTS => {
-                        same.push((affirmation, report))
+                        unchanged.push((affirmation, report))
                     }
-                    Compared::Same(_) | Compared::News => news.push(report),
+                    Compared::Same(_) | Compared::News => changed.push(report),
                 }
             }
 
-            revision = revision.max(self.propose_news(asker, news).await?);
-            if same.is_empty() {
+            revision = revision.max(self.propose_news(caller, changed).await?);
+            if unchanged.is_empty() {
                 break;
             }
 
-            let affirmations: Vec<_> = same
+            // Raise the stamps of the unchanged values, in a batch shared with other minions.
+            let affirmations: Vec<_> = unchanged
                 .iter()
                 .map(|(affirmation, report)| (affirmation.clone(), weight_of(report)))
                 .collect();
-            let (_, at) = self
-                .through(&self.affirms, asker, Arc::clone(&place), affirmations.into_iter())
+            let (_, affirmed_at) = self
+                .through(&self.affirms, caller, Arc::clone(&reservation), affirmations.into_iter())
                 .await?;
-            revision = revision.max(at);
+            revision = revision.max(affirmed_at);
 
-            // Whatever another master wrote meanwhile is seen now that this entry is applied here.
-            left = same.into_iter().map(|(_, report)| report).collect();
+            // Compare again, because another master may have changed a value before the stamp was
+            // raised. Such a change is visible now that the entry is applied here.
+            remaining = unchanged.into_iter().map(|(_, report)| report).collect();
         }
 
         Ok(revision)
     }
 
+    /// Writes a minion's changed mine values to the log, split into entries of bounded size.
+    /// Returns the index of the last entry, or 0 if `reports` is empty.
     async fn propose_news(
         &self,
-        asker: Asker,
+        caller: Asker,
         reports: Vec<MineReport>,
     ) -> Result<LogIndex, CallError> {
         let mut batch_queue = BatchQueue::new(REPORT_BOUNDS);
         for report in reports {
             let weight = weight_of(&report);
-            batch_queue.push(asker.ordinal.0, report, weight);
+            batch_queue.push(caller.ordinal.0, report, weight);
         }
 
         let mut revision = LogIndex(0);
         while let Some(reports) = batch_queue.poll_batch() {
-            let Ok(turn) = tokio::time::timeout(self.left(asker), self.reports.acquire()).await
+            let Ok(permit) = tokio::time::timeout(self.left(caller), self.reports.acquire()).await
             else {
                 return Err(late(&self.rejections));
             };
 
-            let _turn = turn.map_err(|_| CallError::Unknown)?;
-            let command = Command::Mine(MineCommand::Report { minion: asker.ordinal, reports });
+            let _permit = permit.map_err(|_| CallError::Unknown)?;
+            let command = Command::Mine(MineCommand::Report { minion: caller.ordinal, reports });
             let proposed =
-                self.replica.propose(ProposeRequest::bulk(command).within(self.left(asker))).await;
+                self.replica.propose(ProposeRequest::bulk(command).within(self.left(caller))).await;
             revision = settle(proposed)?.1;
             batch_queue.handle_landed();
         }
@@ -233,83 +265,95 @@ impl Inbox {
         Ok(revision)
     }
 
-    /// How a report stands to what the truth holds here.
+    /// Compares a minion's reported mine value with the one in this master's tables.
     fn compare(&self, ordinal: Ordinal, report: &MineReport) -> Result<Compared, CallError> {
-        let whose = RoaringBitmap::from_iter([ordinal.0]);
+        let minions = RoaringBitmap::from_iter([ordinal.0]);
         let held = self
             .replica
             .tables()
-            .mine(&whose, &report.function)
+            .mine(&minions, &report.function)
             .map_err(|error| unreadable(&error))?;
 
-        // A tombstone is not listed: taking a value away twice is an entry, and harmless.
+        // A deleted value is not listed, so deleting it again writes a harmless extra entry.
         let Some(held) = held.first() else { return Ok(Compared::News) };
-        Ok(match Some(&held.value) == report.value.as_ref() {
-            _ if held.stamp >= report.stamp => Compared::Old,
-            true => Compared::Same(MineAffirmation {
-                minion: ordinal,
-                function: report.function.clone(),
-                held: held.stamp,
-                stamp: report.stamp,
-            }),
-            false => Compared::News,
-        })
+        if held.stamp >= report.stamp {
+            return Ok(Compared::Old);
+        }
+        if Some(&held.value) != report.value.as_ref() {
+            return Ok(Compared::News);
+        }
+
+        Ok(Compared::Same(MineAffirmation {
+            minion: ordinal,
+            function: report.function.clone(),
+            held: held.stamp,
+            stamp: report.stamp,
+        }))
     }
 
-    fn make_room(&self, asker: Asker, bytes: usize) -> Result<Arc<Reservation<u32>>, CallError> {
-        self.room.take(asker.ordinal.0, bytes).map(Arc::new).ok_or_else(|| {
+    /// Reserves `bytes` of the inbox's memory budget for a minion. Fails with `Busy` if the
+    /// minion's share is used up.
+    fn make_room(&self, caller: Asker, bytes: usize) -> Result<Arc<Reservation<u32>>, CallError> {
+        self.room.take(caller.ordinal.0, bytes).map(Arc::new).ok_or_else(|| {
             self.rejections.refuse(Reason::InboxRoom);
             CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
         })
     }
 
-    /// Bytes that are held, of [`ROOM_BYTES`].
+    /// Returns the number of bytes that the inbox currently holds, out of its fixed capacity.
     pub fn held_bytes(&self) -> usize {
         ROOM_BYTES.saturating_sub(self.room.free())
     }
 
-    fn left(&self, asker: Asker) -> Duration {
-        asker.deadline.saturating_sub(self.clock.monotonic())
+    /// Returns the time that remains until the caller's deadline.
+    fn left(&self, caller: Asker) -> Duration {
+        caller.deadline.saturating_sub(self.clock.monotonic())
     }
 
-    /// Queues `items` and waits for all of their verdicts, as long as the asker does.
+    /// Queues `items` for batching and waits for their results until the caller's deadline. Returns
+    /// the results in order, and a log index at which all items are applied.
+    ///
+    /// At the deadline, fails with `Busy` if no item was proposed yet, and with `Unknown`
+    /// otherwise.
     async fn through<K: Kind>(
         &self,
         queue: &mpsc::Sender<Waiting<K>>,
-        asker: Asker,
-        place: Arc<Reservation<u32>>,
+        caller: Asker,
+        reservation: Arc<Reservation<u32>>,
         items: impl Iterator<Item = K::Item>,
     ) -> Result<(Vec<K::Verdict>, LogIndex), CallError> {
         let claim = Claim::new();
         let verdicts = async {
-            let mut answers = Vec::new();
+            // Queue all items before waiting for any, so that they can share a batch.
+            let mut receivers = Vec::new();
             for item in items {
-                let (answer, answered) = oneshot::channel();
+                let (answer, receiver) = oneshot::channel();
                 let waiting = Waiting {
                     item,
-                    asker,
+                    asker: caller,
                     claim: claim.share(),
-                    _place: Arc::clone(&place),
+                    _place: Arc::clone(&reservation),
                     answer,
                 };
 
                 queue.send(waiting).await.map_err(|_| CallError::Unknown)?;
-                answers.push(answered);
+                receivers.push(receiver);
             }
 
-            let mut verdicts = Vec::with_capacity(answers.len());
+            let mut verdicts = Vec::with_capacity(receivers.len());
             let mut revision = self.replica.revision();
-            for answered in answers {
-                // Dropped without an answer: this master is stopping.
-                let (verdict, at) = answered.await.map_err(|_| CallError::Unknown)??;
-                revision = revision.max(at);
+            for receiver in receivers {
+                // A reply channel is dropped only when this master is stopping.
+                let (verdict, applied_at) = receiver.await.map_err(|_| CallError::Unknown)??;
+                revision = revision.max(applied_at);
                 verdicts.push(verdict);
             }
 
             Ok((verdicts, revision))
         };
 
-        match tokio::time::timeout(self.left(asker), verdicts).await {
+        // The claim shows whether the items can still be withdrawn after a timeout.
+        match tokio::time::timeout(self.left(caller), verdicts).await {
             Ok(outcome) => outcome,
             Err(_) if claim.give_up() => Err(late(&self.rejections)),
             Err(_) => Err(CallError::Unknown),
@@ -317,23 +361,24 @@ impl Inbox {
     }
 }
 
-/// The refusal for a call whose deadline passed before anything was written.
+/// Counts a call whose deadline passed before anything was written, and returns the `Busy` error
+/// that makes the minion retry.
 pub fn late(rejections: &RejectionLog) -> CallError {
     rejections.expire(Queue::Inbox);
     CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
 }
 
-/// How a report stands to what the truth holds.
+/// The result of comparing a reported mine value with the stored one.
 enum Compared {
-    /// The truth holds it, or a newer one.
+    /// The stored value has the same stamp or a newer one, so nothing needs to be written.
     Old,
-    /// The truth holds this value under an older stamp.
+    /// The same value is stored with an older stamp, so only the stamp needs to be written.
     Same(MineAffirmation),
-    /// The truth holds another value, or none.
+    /// A different value is stored, or none.
     News,
 }
 
-/// How mine values of one minion are cut into entries.
+/// The limits for splitting one minion's changed mine values into log entries.
 const REPORT_BOUNDS: Bounds = Bounds {
     items_max: usize::MAX,
     bytes_max: RETURN_BATCH_BYTES_MAX,
@@ -341,13 +386,16 @@ const REPORT_BOUNDS: Bounds = Bounds {
     eager_max: 1,
 };
 
+/// Returns the approximate size of a mine report in bytes.
 fn weight_of(report: &MineReport) -> usize {
     let value = report.value.as_ref().map_or(0, |value| value.to_string().len());
     report.function.len() + value + ITEM_OVERHEAD_BYTES
 }
 
-/// Either the caller gives up first or the batcher takes an item first, never both. Dropping the
-/// caller gives up, so the work of a session that has ended is not done.
+/// The caller's side of a flag that decides the race between a caller that gives up and the
+/// batching task that proposes its items. Only one of them wins.
+///
+/// Dropping this value gives up, so the items of a session that has ended are not written.
 struct Claim(Arc<AtomicU8>);
 
 const WAITING: u8 = 0;
@@ -363,7 +411,8 @@ impl Claim {
         SharedClaim(Arc::clone(&self.0))
     }
 
-    /// The caller stops waiting; false if part of the call may be in a log.
+    /// Withdraws the call's queued items. Returns `false` if that is too late, because some may
+    /// already be in a log.
     fn give_up(&self) -> bool {
         self.0.compare_exchange(WAITING, GIVEN_UP, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
@@ -375,134 +424,151 @@ impl Drop for Claim {
     }
 }
 
-/// The queue's side of a [`Claim`].
+/// The batching task's side of a [`Claim`]. The task uses it to check that the caller still waits
+/// before it proposes an item.
 struct SharedClaim(Arc<AtomicU8>);
 
 impl SharedClaim {
-    /// It is about to be proposed; false if the caller has given up.
+    /// Marks the call as proposed, so that it can no longer be withdrawn. Returns `false` if the
+    /// caller has already given up.
     fn take(&self) -> bool {
         let taken = self.0.compare_exchange(WAITING, TAKEN, Ordering::AcqRel, Ordering::Acquire);
         taken.is_ok() || taken == Err(TAKEN)
     }
 }
 
-/// An item and who waits for its verdict.
+/// An item that waits to be written to the log, with the channel for its result.
 struct Waiting<K: Kind> {
     item: K::Item,
     asker: Asker,
     claim: SharedClaim,
-    /// Held until the item is settled, even if the caller has given up.
+    /// The call's share of the memory budget. It is held until the item is written or dropped, even
+    /// if the caller has given up.
     _place: Arc<Reservation<u32>>,
     answer: oneshot::Sender<Result<(K::Verdict, LogIndex), CallError>>,
 }
 
-/// What carries batches.
+/// The handles that a batching task needs to propose its batches to the log.
 #[derive(Clone)]
 struct Proposer {
     replica: Arc<dyn Replica>,
     clock: Arc<dyn Clock>,
 }
 
-/// The loop of one kind: gathers, proposes, answers.
+/// Runs the batching task for one kind of item. It collects items from `queue`, proposes them in
+/// batches and replies to their callers, until it is cancelled or the channel closes.
 async fn run<K: Kind>(
     proposer: Proposer,
     mut queue: mpsc::Receiver<Waiting<K>>,
     cancel: CancellationToken,
 ) {
     let mut batch_queue: BatchQueue<Waiting<K>> = BatchQueue::new(K::BOUNDS);
-    let mut under_way = FuturesUnordered::new();
-    let mut fresh = Vec::new();
+    let mut in_flight = FuturesUnordered::new();
+    let mut received = Vec::new();
     loop {
         tokio::select! {
             biased;
             () = cancel.cancelled() => return,
-            // Enqueue new items first: only queued senders get a turn. This cannot starve the other
-            // branches: the budget bounds arrivals until batches complete.
-            came = queue.recv_many(&mut fresh, QUEUE_MAX) => {
-                if came == 0 {
+            // Enqueue new items first, because only queued minions get their fair share. This
+            // cannot starve the next branch: the budget limits arrivals until batches complete.
+            count = queue.recv_many(&mut received, QUEUE_MAX) => {
+                if count == 0 {
                     return;
                 }
-                for waiting in fresh.drain(..) {
+                for waiting in received.drain(..) {
                     let weight = K::weight(&waiting.item);
                     batch_queue.push(waiting.asker.ordinal.0, waiting, weight);
                 }
             }
-            Some(()) = under_way.next() => batch_queue.handle_landed(),
+            Some(()) = in_flight.next() => batch_queue.handle_landed(),
         }
 
+        // Propose the batches that are due, without the items whose callers gave up.
         while let Some(mut batch) = batch_queue.poll_batch() {
             batch.retain(|waiting| waiting.claim.take());
             if batch.is_empty() {
                 batch_queue.handle_landed();
                 continue;
             }
-            under_way.push(proposer.carry(batch));
+            in_flight.push(proposer.carry(batch));
         }
     }
 }
 
 impl Proposer {
-    /// Carries one batch through the log and answers everyone in it.
+    /// Writes one batch to the log and sends each caller its result. If a batch of several items is
+    /// rejected as invalid, each item is retried on its own.
     async fn carry<K: Kind>(&self, batch: Vec<Waiting<K>>) {
         let items: Vec<K::Item> = batch.iter().map(|waiting| waiting.item.clone()).collect();
-        let alone = items.len() == 1;
+        let is_single_item = items.len() == 1;
 
-        // The latest deadline in the batch: all callers share the outcome.
+        // Use the latest deadline in the batch, because all callers share the outcome.
         let deadline = batch.iter().map(|waiting| waiting.asker.deadline).max().unwrap_or_default();
         match self.propose::<K>(items, deadline).await {
             Ok((verdicts, revision)) => {
                 for (waiting, verdict) in batch.into_iter().zip(verdicts) {
-                    // A waiter whose deadline has passed is gone; the record stands all the same.
+                    // A caller whose deadline has passed is gone, but its item stays written.
                     let _ = waiting.answer.send(Ok((verdict, revision)));
                 }
             }
-            Err(CallError::Invalid(cause)) if !alone => {
-                tracing::warn!(%cause, items = batch.len(), "the truth refused a batch; its items are proposed one by one");
+            Err(CallError::Invalid(cause)) if !is_single_item => {
+                tracing::warn!(
+                    %cause,
+                    items = batch.len(),
+                    "a batch was rejected; proposing its items one by one"
+                );
+
                 for waiting in batch {
-                    let verdict =
+                    let proposed =
                         self.propose::<K>(vec![waiting.item], waiting.asker.deadline).await;
-                    let first = |(verdicts, revision): (Vec<_>, _)| {
-                        verdicts
-                            .into_iter()
-                            .next()
-                            .map(|verdict| (verdict, revision))
-                            .ok_or(CallError::Unknown)
-                    };
-                    let _ = waiting.answer.send(verdict.and_then(first));
+                    let result = proposed.and_then(|(verdicts, revision)| {
+                        let verdict = verdicts.into_iter().next().ok_or(CallError::Unknown)?;
+                        Ok((verdict, revision))
+                    });
+                    let _ = waiting.answer.send(result);
                 }
             }
-            Err(refusal) => {
+            Err(error) => {
                 for waiting in batch {
-                    let _ = waiting.answer.send(Err(refusal.clone()));
+                    let _ = waiting.answer.send(Err(error.clone()));
                 }
             }
         }
     }
 
+    /// Proposes `items` as one log entry, and returns one result per item and the entry's index.
     async fn propose<K: Kind>(
         &self,
         items: Vec<K::Item>,
         deadline: Duration,
     ) -> Result<(Vec<K::Verdict>, LogIndex), CallError> {
-        let judged: Vec<bool> = items.iter().map(K::is_judged).collect();
+        let has_own_verdict: Vec<bool> = items.iter().map(K::is_judged).collect();
         let within = deadline.saturating_sub(self.clock.monotonic());
         let proposed =
             self.replica.propose(ProposeRequest::bulk(K::command(items)).within(within)).await;
         let (reply, revision) = settle(proposed)?;
-        let Some(verdicts) = K::verdicts(reply, &judged) else {
-            tracing::error!(%revision, count = judged.len(), "the truth answered a batch with something else than its verdicts");
+        let Some(verdicts) = K::verdicts(reply, &has_own_verdict) else {
+            tracing::error!(
+                %revision,
+                count = has_own_verdict.len(),
+                "unexpected reply to a batch of returns"
+            );
             return Err(CallError::Unknown);
         };
         Ok((verdicts, revision))
     }
 }
 
-/// What a minion is told of a proposal's outcome.
+/// Converts the outcome of a proposal made for a minion into the state machine's reply and its log
+/// index.
+///
+/// Fails with `NotAccepted` if the minion's key was not found, and with `Invalid` if the command
+/// was rejected for another reason. A failed proposal becomes `NoQuorum`, `Unknown` or `Busy`.
 pub fn settle(outcome: Result<Committed, ProposeError>) -> Result<(Reply, LogIndex), CallError> {
     let committed = outcome.map_err(|error| refusal_of(&error))?;
     match committed.applied {
         Ok(reply) => Ok((reply, committed.revision)),
-        // What minions propose names nothing but their own key.
+        // A minion's proposal refers only to its own key, so the key must be what is missing.
         Err(CommandError::NotFound(_)) => Err(CallError::NotAccepted),
         Err(
             refused @ (CommandError::Invalid(_)
@@ -516,14 +582,14 @@ pub fn settle(outcome: Result<Committed, ProposeError>) -> Result<(Reply, LogInd
     }
 }
 
-/// A table that cannot be read: the fault is this master's, so the minion keeps what it has and
-/// comes back.
+/// Logs that a table cannot be read, and returns `Busy`. The fault is this master's, so the minion
+/// should keep its data and retry.
 pub(crate) fn unreadable(error: &StoreError) -> CallError {
-    tracing::error!(%error, "a table of the truth cannot be read");
+    tracing::error!(%error, "cannot read a table of the replicated state");
     CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
 }
 
-/// A proposal that failed, in the words of a session.
+/// Converts a failed proposal into the error that is sent to the minion.
 pub fn refusal_of(error: &ProposeError) -> CallError {
     match error {
         ProposeError::NoQuorum => CallError::NoQuorum,

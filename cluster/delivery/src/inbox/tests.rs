@@ -1,5 +1,5 @@
-//! Every caller is answered once, with its own verdict, and entries keep their bounds, whatever
-//! comes in whatever order.
+//! Tests that every caller of the inbox gets its own result exactly once, and that log entries
+//! respect their size limits, for any mix and order of calls.
 
 use super::*;
 use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
@@ -11,6 +11,7 @@ use saltern_wire::mine::MineStamp;
 use saltern_wire::target::Target;
 use saltern_wire::{LogicalTime, Map, MasterId, MinionId, RequestId, Value};
 
+/// An inbox that writes to an in-memory cluster of one master.
 struct Scene {
     master: MemoryReplica,
     inbox: Inbox,
@@ -29,11 +30,14 @@ fn scene() -> Scene {
 }
 
 impl Scene {
+    /// Accepts a key for the minion `minion-<number>`, and returns its ordinal.
     fn enrol(&self, number: u8) -> Ordinal {
         let id = MinionId::new(format!("minion-{number}")).expect("an id");
         self.master.enrol(&id, &Identity::from_seed([100 + number; 32]))
     }
 
+    /// Opens a `test.ping` job for `targets` and returns its jid. Each `number` gives a distinct
+    /// job.
     fn open(&self, number: u64, targets: &[Ordinal]) -> JobId {
         let opened = LogicalTime::from_unix_micros(1_795_392_390_000_000 + number * 100);
         let job = Job {
@@ -65,7 +69,8 @@ impl Scene {
         job.jid
     }
 
-    /// Sizes of the entries that carried returns: items and bytes.
+    /// Returns the number of parts and their total bytes for each proposed log entry that holds
+    /// returns.
     fn entries(&self) -> Vec<(usize, usize)> {
         let returns = self.master.asked().into_iter().filter_map(|command| match command {
             Command::Job(JobCommand::Record { returns } | JobCommand::Deliver { returns, .. }) => {
@@ -92,11 +97,12 @@ impl Scene {
     }
 }
 
-/// A caller that waits for as long as it takes.
+/// Returns a caller without a deadline for the minion `ordinal`.
 fn asker(ordinal: Ordinal) -> Asker {
     Asker { ordinal, deadline: Duration::MAX }
 }
 
+/// Builds a successful return of `text` for the job `jid`, split into parts.
 fn returned(jid: JobId, text: &str) -> Vec<ReturnPart> {
     let value = Value::String(text.into());
     let outcome =
@@ -106,18 +112,20 @@ fn returned(jid: JobId, text: &str) -> Vec<ReturnPart> {
 
 #[tokio::test(start_paused = true)]
 async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
-    let scene = scene();
-    let minions: Vec<Ordinal> = (0..8).map(|number| scene.enrol(number)).collect();
-    let jobs: Vec<JobId> = (0..40).map(|number| scene.open(number, &minions)).collect();
+    let fixture = scene();
+    let minions: Vec<Ordinal> = (0..8).map(|number| fixture.enrol(number)).collect();
+    let jobs: Vec<JobId> = (0..40).map(|number| fixture.open(number, &minions)).collect();
 
-    // A fixed mixture: most small, some of many parts, and each of them twice.
-    let mut asked = Vec::new();
+    // Prepare two copies of each minion's return for each job. Most are small, and some have many
+    // parts.
+    let mut submissions = Vec::new();
     for (round, jid) in jobs.iter().enumerate() {
-        for (at, ordinal) in minions.iter().enumerate() {
-            let long = (round * 7 + at * 3) % 20 == 0;
-            let text = "x".repeat(if long { 600_000 } else { (round * 131 + at * 977) % 3000 });
+        for (position, ordinal) in minions.iter().enumerate() {
+            let long = (round * 7 + position * 3) % 20 == 0;
+            let text =
+                "x".repeat(if long { 600_000 } else { (round * 131 + position * 977) % 3000 });
             for _ in 0..2 {
-                asked.push((*ordinal, returned(*jid, &text)));
+                submissions.push((*ordinal, returned(*jid, &text)));
             }
         }
     }
@@ -125,23 +133,25 @@ async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
     let mut verdicts: std::collections::BTreeMap<(Ordinal, JobId), Vec<Recorded>> =
         Default::default();
 
-    // So many at a time that the room for all of them lasts.
-    for batch in asked.chunks(80) {
-        let calls =
-            batch.iter().map(|(ordinal, parts)| scene.inbox.record(asker(*ordinal), parts.clone()));
+    // Submit 80 returns at a time, which fit within the inbox's capacity.
+    for batch in submissions.chunks(80) {
+        let calls = batch
+            .iter()
+            .map(|(ordinal, parts)| fixture.inbox.record(asker(*ordinal), parts.clone()));
         for ((ordinal, parts), outcome) in batch.iter().zip(futures::future::join_all(calls).await)
         {
             let (recorded, revision) = outcome.expect("there is room");
             assert_eq!(recorded.len(), parts.len(), "one verdict a part");
-            assert!(revision <= scene.master.replica().revision());
+            assert!(revision <= fixture.master.replica().revision());
             verdicts.entry((*ordinal, parts[0].jid)).or_default().extend(recorded);
         }
     }
 
+    // Each return was committed exactly once, and its second copy was seen as a duplicate.
     assert_eq!(verdicts.len(), jobs.len() * minions.len());
     for ((ordinal, jid), recorded) in &verdicts {
-        // Entries overtake each other, so the part that completes an answer need not be its last.
-        let count = |wanted| recorded.iter().filter(|found| **found == wanted).count();
+        // Entries can overtake each other, so any part may be the one that completes a return.
+        let count = |expected| recorded.iter().filter(|found| **found == expected).count();
         assert_eq!(count(Recorded::Committed), 1, "{ordinal} {jid}: {recorded:?}");
         assert_eq!(
             count(Recorded::Conflict) + count(Recorded::Orphan) + count(Recorded::Untargeted),
@@ -151,11 +161,12 @@ async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
         assert!(count(Recorded::Duplicate) >= 1, "{ordinal} {jid}: {recorded:?}");
     }
 
-    let entries = scene.entries();
+    // Each part was proposed once, in batches that respect the limits.
+    let entries = fixture.entries();
     let total: usize = entries.iter().map(|(items, _)| items).sum();
     assert_eq!(
         total,
-        asked.iter().map(|(_, parts)| parts.len()).sum::<usize>(),
+        submissions.iter().map(|(_, parts)| parts.len()).sum::<usize>(),
         "nothing is proposed twice"
     );
 
@@ -172,9 +183,10 @@ async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
         entries.len()
     );
 
+    // Every job is complete.
     for jid in &jobs {
         assert!(
-            scene
+            fixture
                 .master
                 .replica()
                 .tables()
@@ -189,26 +201,29 @@ async fn everyone_gets_its_own_verdict_and_entries_keep_their_bounds() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_reaches_everyone_in_the_entry_and_the_next_one_works() {
-    let scene = scene();
-    let ordinal = scene.enrol(1);
-    let jid = scene.open(1, &[ordinal]);
-    for (how, expect) in [
+    let fixture = scene();
+    let ordinal = fixture.enrol(1);
+    let jid = fixture.open(1, &[ordinal]);
+
+    // Each kind of failure reaches all twenty callers, and an acceptance too.
+    for (injected, expected) in [
         (ProposeError::NoQuorum, CallError::NoQuorum),
         (ProposeError::Unknown, CallError::Unknown),
         (ProposeError::Busy, CallError::Busy { retry_after_ms: RETRY_AFTER_MS }),
     ] {
-        scene.master.fail(Some(how));
-        let calls = (0..20).map(|_| scene.inbox.record(asker(ordinal), returned(jid, "x")));
+        fixture.master.fail(Some(injected));
+        let calls = (0..20).map(|_| fixture.inbox.record(asker(ordinal), returned(jid, "x")));
         for outcome in futures::future::join_all(calls).await {
-            assert_eq!(outcome.err(), Some(expect.clone()));
+            assert_eq!(outcome.err(), Some(expected.clone()));
         }
-        assert_eq!(scene.inbox.accept(asker(ordinal), vec![jid]).await.err(), Some(expect));
+        assert_eq!(fixture.inbox.accept(asker(ordinal), vec![jid]).await.err(), Some(expected));
     }
 
-    scene.master.fail(None);
-    scene.inbox.accept(asker(ordinal), vec![jid]).await.expect("accepted");
+    // Once the fault is removed, the same calls succeed.
+    fixture.master.fail(None);
+    fixture.inbox.accept(asker(ordinal), vec![jid]).await.expect("accepted");
     assert!(
-        scene
+        fixture
             .master
             .replica()
             .tables()
@@ -220,21 +235,23 @@ async fn a_failure_reaches_everyone_in_the_entry_and_the_next_one_works() {
     );
 
     let (recorded, _) =
-        scene.inbox.record(asker(ordinal), returned(jid, "x")).await.expect("recorded");
+        fixture.inbox.record(asker(ordinal), returned(jid, "x")).await.expect("recorded");
     assert_eq!(recorded, [Recorded::Committed]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn more_than_there_is_room_for_is_refused_and_room_comes_back() {
-    let scene = scene();
-    let ordinal = scene.enrol(1);
-    let jid = scene.open(1, &[ordinal]);
+    let fixture = scene();
+    let ordinal = fixture.enrol(1);
+    let jid = fixture.open(1, &[ordinal]);
     let part =
         |body: usize| ReturnPart { jid, part: 0, parts: 1, digest: [0; 32], body: vec![0; body] };
+
+    // One minion may use half of the inbox, so only the first of these two calls fits.
     let large = ROOM_BYTES / 2 - ITEM_OVERHEAD_BYTES;
     let two = [
-        scene.inbox.record(asker(ordinal), vec![part(large)]),
-        scene.inbox.record(asker(ordinal), vec![part(large)]),
+        fixture.inbox.record(asker(ordinal), vec![part(large)]),
+        fixture.inbox.record(asker(ordinal), vec![part(large)]),
     ];
     let outcomes = futures::future::join_all(two).await;
     assert!(
@@ -244,23 +261,28 @@ async fn more_than_there_is_room_for_is_refused_and_room_comes_back() {
     );
     assert!(matches!(outcomes[1], Err(CallError::Busy { .. })), "{:?}", outcomes[1]);
 
-    let next = scene.open(2, &[ordinal]);
-    let (recorded, _) =
-        scene.inbox.record(asker(ordinal), returned(next, "x")).await.expect("there is room again");
+    let next = fixture.open(2, &[ordinal]);
+    let (recorded, _) = fixture
+        .inbox
+        .record(asker(ordinal), returned(next, "x"))
+        .await
+        .expect("there is room again");
     assert_eq!(recorded, [Recorded::Committed]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn of_mine_values_that_did_not_change_only_the_stamp_is_proposed() {
-    let scene = scene();
-    let ordinal = scene.enrol(1);
+    let fixture = scene();
+    let ordinal = fixture.enrol(1);
     let report = |counter, value: Option<&str>| MineReport {
         function: "network.ip_addrs".into(),
         value: value.map(|text| Value::String(text.into())),
         stamp: MineStamp { incarnation: 1, counter },
     };
 
-    for (reported, proposals, expect) in [
+    // Each row has a report, the total number of proposals after it, and the value stored after it.
+    // A report whose stamp is not newer causes no proposal.
+    for (reported, proposals, expected_value) in [
         (report(1, Some("a")), 1, Some("a")),
         (report(2, Some("a")), 2, Some("a")),
         (report(3, Some("b")), 3, Some("b")),
@@ -269,29 +291,29 @@ async fn of_mine_values_that_did_not_change_only_the_stamp_is_proposed() {
         (report(4, None), 4, None),
         (report(5, Some("b")), 5, Some("b")),
     ] {
-        let shown = format!("{reported:?}");
-        scene.inbox.report(asker(ordinal), vec![reported]).await.expect("taken");
-        let mine = |command: &Command| matches!(command, Command::Mine(_));
+        let case = format!("{reported:?}");
+        fixture.inbox.report(asker(ordinal), vec![reported]).await.expect("taken");
+        let is_mine_command = |command: &Command| matches!(command, Command::Mine(_));
         assert_eq!(
-            scene.master.asked().iter().filter(|command| mine(command)).count(),
+            fixture.master.asked().iter().filter(|command| is_mine_command(command)).count(),
             proposals,
-            "{shown}"
+            "{case}"
         );
 
-        let whose = RoaringBitmap::from_iter([ordinal.0]);
-        let held =
-            scene.master.replica().tables().mine(&whose, "network.ip_addrs").expect("readable");
+        let minions = RoaringBitmap::from_iter([ordinal.0]);
+        let stored =
+            fixture.master.replica().tables().mine(&minions, "network.ip_addrs").expect("readable");
         assert_eq!(
-            held.first().map(|entry| entry.value.clone()),
-            expect.map(|text| Value::String(text.into())),
-            "{shown}"
+            stored.first().map(|entry| entry.value.clone()),
+            expected_value.map(|text| Value::String(text.into())),
+            "{case}"
         );
     }
 }
 
-/// An older value that was on its way through another master arrives after the newer one was
-/// reported again, unchanged: the stamp that was raised for that keeps it out. And a value that
-/// another master wrote meanwhile is not blessed by it.
+/// Checks two races between masters. First, a delayed older mine value must not overwrite a newer
+/// value of which only the stamp was raised. Second, raising a stamp must not preserve a different
+/// value that another master wrote meanwhile.
 #[tokio::test(start_paused = true)]
 async fn an_old_mine_value_never_takes_the_place_of_a_newer_one_that_was_reported_again() {
     let masters = MemoryReplica::bootstrap(2);
@@ -312,33 +334,37 @@ async fn an_old_mine_value_never_takes_the_place_of_a_newer_one_that_was_reporte
         stamp: MineStamp { incarnation: 1, counter },
     };
 
-    let held = |place: usize| {
-        let held =
-            masters[place].replica().tables().mine(&RoaringBitmap::from_iter([ordinal.0]), "f");
-        let held = held.expect("readable").remove(0);
-        (held.stamp.counter, held.value.as_str().expect("text").to_owned())
+    let stored = |master_index: usize| {
+        let stored = masters[master_index]
+            .replica()
+            .tables()
+            .mine(&RoaringBitmap::from_iter([ordinal.0]), "f");
+        let stored = stored.expect("readable").remove(0);
+        (stored.stamp.counter, stored.value.as_str().expect("text").to_owned())
     };
 
-    let tell = async |place: usize, reported: MineReport| {
-        inboxes[place].report(asker(ordinal), vec![reported]).await.expect("taken");
+    let report_via = async |master_index: usize, reported: MineReport| {
+        inboxes[master_index].report(asker(ordinal), vec![reported]).await.expect("taken");
     };
-    tell(0, report(5, "new")).await;
+    report_via(0, report(5, "new")).await;
 
-    // Reported as 7 through the first master, but it is held up on its way.
+    // A report with stamp 7 is delayed on its way through the first master. It arrives after the
+    // second master has raised the stamp of the stored value to 9.
     let delayed = report(7, "old");
-    tell(1, report(9, "new")).await;
-    tell(0, delayed).await;
-    assert_eq!((held(0), held(1)), ((9, "new".into()), (9, "new".into())));
+    report_via(1, report(9, "new")).await;
+    report_via(0, delayed).await;
+    assert_eq!((stored(0), stored(1)), ((9, "new".into()), (9, "new".into())));
 
-    // The second master has not applied what the first one took, and takes a report for unchanged
-    // that is not.
+    // The second master lags and misses a change, so it will wrongly consider the next report
+    // unchanged.
     masters[1].hold();
-    tell(0, report(11, "other")).await;
-    assert_eq!(held(1), (9, "new".into()), "it is behind");
+    report_via(0, report(11, "other")).await;
+    assert_eq!(stored(1), (9, "new".into()), "it is behind");
 
-    let (told, ()) =
+    let (result, ()) =
         tokio::join!(inboxes[1].report(asker(ordinal), vec![report(13, "new")]), async {
-            // It catches up after it has compared and before its proposal is applied there.
+            // The second master catches up after its comparison, but before its proposal is
+            // applied.
             tokio::task::yield_now().await;
             masters[1]
                 .replica()
@@ -347,19 +373,21 @@ async fn an_old_mine_value_never_takes_the_place_of_a_newer_one_that_was_reporte
                 .expect("there is a majority");
         });
 
-    told.expect("taken");
-    assert_eq!((held(0), held(1)), ((13, "new".into()), (13, "new".into())));
+    result.expect("taken");
+    assert_eq!((stored(0), stored(1)), ((13, "new".into()), (13, "new".into())));
 }
 
 #[tokio::test(start_paused = true)]
 async fn abandoned_work_is_not_proposed_and_is_refused_not_unknown() {
-    let scene = scene();
-    let ordinal = scene.enrol(1);
-    let jobs: Vec<JobId> = (0..20).map(|number| scene.open(number, &[ordinal])).collect();
-    scene.master.stall();
-    let soon =
-        Asker { ordinal, deadline: scene.master.clock().monotonic() + Duration::from_millis(50) };
-    let calls = jobs.iter().map(|jid| scene.inbox.record(soon, returned(*jid, "x")));
+    let fixture = scene();
+    let ordinal = fixture.enrol(1);
+    let jobs: Vec<JobId> = (0..20).map(|number| fixture.open(number, &[ordinal])).collect();
+
+    // Stall the log, and submit twenty returns with a deadline of 50 ms.
+    fixture.master.stall();
+    let impatient =
+        Asker { ordinal, deadline: fixture.master.clock().monotonic() + Duration::from_millis(50) };
+    let calls = jobs.iter().map(|jid| fixture.inbox.record(impatient, returned(*jid, "x")));
 
     let outcomes = futures::future::join_all(calls).await;
     let mut unknown = 0;
@@ -374,36 +402,39 @@ async fn abandoned_work_is_not_proposed_and_is_refused_not_unknown() {
         }
     }
 
-    // What was under way when the log stalled may be in it; everything behind it is not, and says
-    // so.
-    let under_way: usize = scene.entries().iter().map(|(items, _)| items).sum();
-    assert!(under_way > 0 && unknown == under_way, "{unknown} unknown, {under_way} under way");
-    assert_eq!(refused, jobs.len() - under_way);
-    assert_eq!(scene.rejections.expired(Queue::Inbox), u64::try_from(refused).expect("few"));
+    // Returns that were already proposed may be in the log, so their outcome is unknown. Those that
+    // were still queued are rejected as busy.
+    let in_flight: usize = fixture.entries().iter().map(|(items, _)| items).sum();
+    assert!(in_flight > 0 && unknown == in_flight, "{unknown} unknown, {in_flight} under way");
+    assert_eq!(refused, jobs.len() - in_flight);
+    assert_eq!(fixture.rejections.expired(Queue::Inbox), u64::try_from(refused).expect("few"));
 
-    scene.master.flow();
+    // Resume the log and submit all returns again. The expired calls must add no entries.
+    fixture.master.flow();
     for jid in &jobs {
-        scene.inbox.record(asker(ordinal), returned(*jid, "x")).await.expect("recorded now");
+        fixture.inbox.record(asker(ordinal), returned(*jid, "x")).await.expect("recorded now");
     }
 
-    let after: usize = scene.entries().iter().map(|(items, _)| items).sum();
-    assert_eq!(after, under_way + jobs.len(), "what was refused was never proposed");
+    let after: usize = fixture.entries().iter().map(|(items, _)| items).sum();
+    assert_eq!(after, in_flight + jobs.len(), "what was refused was never proposed");
 }
 
-/// One minion sends large returns without end. The other ones' returns go by it.
+/// Checks that small returns overtake the backlog of a minion that floods the inbox with large
+/// ones.
 #[tokio::test(start_paused = true)]
 async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
-    let scene = scene();
-    let minions: Vec<Ordinal> = (0..10).map(|number| scene.enrol(number)).collect();
-    let jid = scene.open(1, &minions);
-    scene.master.stall();
+    let fixture = scene();
+    let minions: Vec<Ordinal> = (0..10).map(|number| fixture.enrol(number)).collect();
+    let jid = fixture.open(1, &minions);
+    fixture.master.stall();
 
+    // While the log is stalled, the first minion sends more than its half of the inbox.
     let part =
         |body: usize| ReturnPart { jid, part: 0, parts: 1, digest: [0; 32], body: vec![0; body] };
     let mut flood = Vec::new();
     let mut refused = 0;
     for _ in 0..400 {
-        let mut call = Box::pin(scene.inbox.record(asker(minions[0]), vec![part(256 * 1024)]));
+        let mut call = Box::pin(fixture.inbox.record(asker(minions[0]), vec![part(256 * 1024)]));
         match futures::poll!(&mut call) {
             std::task::Poll::Ready(Err(CallError::Busy { .. })) => refused += 1,
             std::task::Poll::Ready(other) => panic!("{other:?}"),
@@ -412,30 +443,36 @@ async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
     }
 
     assert!(
-        scene.inbox.held_bytes() <= ROOM_BYTES / 2 && refused > 0,
+        fixture.inbox.held_bytes() <= ROOM_BYTES / 2 && refused > 0,
         "{} bytes held",
-        scene.inbox.held_bytes()
+        fixture.inbox.held_bytes()
     );
-    assert_eq!(scene.rejections.refused(Reason::InboxRoom), refused);
+    assert_eq!(fixture.rejections.refused(Reason::InboxRoom), refused);
 
-    let others =
-        minions[1..].iter().map(|ordinal| scene.inbox.record(asker(*ordinal), returned(jid, "x")));
+    // The other minions can still queue their returns, which commit once the log resumes.
+    let others = minions[1..]
+        .iter()
+        .map(|ordinal| fixture.inbox.record(asker(*ordinal), returned(jid, "x")));
     let others = futures::future::join_all(others);
     let mut others = std::pin::pin!(others);
     assert!(futures::poll!(&mut others).is_pending());
 
     tokio::task::yield_now().await;
-    scene.master.flow();
+    fixture.master.flow();
     for outcome in others.await {
         assert_eq!(outcome.expect("recorded").0, [Recorded::Committed]);
     }
 
-    // Behind what was under way when they came, and what the flood had the turn for: not behind the
-    // hundred that wait.
-    let entries = scene.entries();
+    // Their entry follows only the entries that were already in flight and the flooding minion's
+    // current share. It does not wait for the hundred or so queued large returns.
+    let entries = fixture.entries();
     let small = |(items, bytes): &(usize, usize)| *items > 1 && *bytes < 256 * 1024 * 2;
-    let at = entries.iter().position(small).expect("an entry with the others in it");
-    assert!(at <= ENTRIES_IN_FLIGHT_MAX + 2, "their entry is number {at} of {}", entries.len());
+    let position = entries.iter().position(small).expect("an entry with the others in it");
+    assert!(
+        position <= ENTRIES_IN_FLIGHT_MAX + 2,
+        "their entry is number {position} of {}",
+        entries.len()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -453,33 +490,35 @@ async fn a_master_that_stops_answers_unknown() {
 
 #[tokio::test(start_paused = true)]
 async fn acceptances_travel_with_returns_and_not_beside_their_own() {
-    let scene = scene();
-    let minions: Vec<Ordinal> = (0..100).map(|number| scene.enrol(number)).collect();
-    let job = scene.open(1, &minions);
-    scene.master.stall();
+    let fixture = scene();
+    let minions: Vec<Ordinal> = (0..100).map(|number| fixture.enrol(number)).collect();
+    let job = fixture.open(1, &minions);
+    fixture.master.stall();
 
-    // Two entries are under way, so that everything else comes together.
-    let first = async |at: usize| scene.inbox.accept(asker(minions[at]), vec![job]).await;
+    // Put two acceptances in flight on the stalled log, so that later items form one batch.
+    let accept_one =
+        async |index: usize| fixture.inbox.accept(asker(minions[index]), vec![job]).await;
     let early = async {
-        let (one, other) = tokio::join!(first(0), first(1));
+        let (one, other) = tokio::join!(accept_one(0), accept_one(1));
         one.and(other).expect("accepted");
     };
 
+    // Minions 2 to 59 accept the job, and minions 30 to 99 return. Then the log resumes.
     let late = async {
         tokio::time::sleep(Duration::from_millis(10)).await;
         let accepts =
-            minions[2..60].iter().map(|ordinal| scene.inbox.accept(asker(*ordinal), vec![job]));
+            minions[2..60].iter().map(|ordinal| fixture.inbox.accept(asker(*ordinal), vec![job]));
         let returns = minions[30..]
             .iter()
-            .map(|ordinal| scene.inbox.record(asker(*ordinal), returned(job, "x")));
-        let flow = async {
+            .map(|ordinal| fixture.inbox.record(asker(*ordinal), returned(job, "x")));
+        let resume = async {
             tokio::time::sleep(Duration::from_millis(10)).await;
-            scene.master.flow();
+            fixture.master.flow();
         };
         let (accepted, recorded, ()) = tokio::join!(
             futures::future::join_all(accepts),
             futures::future::join_all(returns),
-            flow
+            resume
         );
         assert!(accepted.iter().all(Result::is_ok));
         assert!(
@@ -490,11 +529,12 @@ async fn acceptances_travel_with_returns_and_not_beside_their_own() {
     };
 
     tokio::join!(early, late);
-    let state = scene.master.replica();
-    let held = state.tables().job(&job).expect("readable").expect("held");
-    assert_eq!((held.accepted.len(), held.answered.len()), (30, 70));
+    let replica = fixture.master.replica();
+    let stored = replica.tables().job(&job).expect("readable").expect("held");
+    assert_eq!((stored.accepted.len(), stored.answered.len()), (30, 70));
 
-    let carried: Vec<(usize, usize)> = scene.master.asked().iter().filter_map(carried).collect();
+    // The acceptances of minions 30 to 59 were omitted, because their returns imply them.
+    let carried: Vec<(usize, usize)> = fixture.master.asked().iter().filter_map(carried).collect();
     assert_eq!(carried.iter().map(|(_, returns)| returns).sum::<usize>(), 70);
     assert_eq!(
         carried.iter().map(|(accepted, _)| accepted).sum::<usize>(),
@@ -504,7 +544,8 @@ async fn acceptances_travel_with_returns_and_not_beside_their_own() {
     assert!(carried.len() <= 4, "{carried:?}");
 }
 
-/// Acceptances and returns of a command.
+/// Returns the numbers of acceptances and of return parts in `command`, or `None` for a command of
+/// another kind.
 fn carried(command: &Command) -> Option<(usize, usize)> {
     let Command::Job(command) = command else { return None };
     match command {

@@ -1,8 +1,8 @@
-//! Where each minion was, as this master noticed it since it started: a few steps for each, the
-//! newest kept.
+//! Records each minion's most recent arrivals, departures and moves, as this master has observed
+//! them since it started.
 //!
-//! **It refuses** to be a complete record: it is built from presence, which is in memory, and may
-//! miss changes. A client that needs a record stores the event stream.
+//! The history is not complete. It is built from presence, which is in memory, and it may miss
+//! changes. A client that needs a full record should store the event stream.
 
 use super::{Change, Presence, Step};
 use parking_lot::{Mutex, MutexGuard};
@@ -13,31 +13,32 @@ use std::sync::Arc;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
-/// Steps that are kept of one minion: a night of one that flaps would fill any list, the last dozen
-/// shows that it does. With ten thousand minions they are some megabytes.
+/// The number of presence transitions that are retained per minion. A flapping minion would fill
+/// any list overnight, and the last dozen are enough to show the problem. For ten thousand minions,
+/// they take a few megabytes.
 const STEPS_MAX: usize = 12;
 
-/// One step and when it was noticed.
+/// One change in a minion's presence, with the time at which this master observed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Past {
-    /// When, in the truth's time.
+    /// The cluster time at which the change was observed.
     pub at: LogicalTime,
-    /// From where to where.
+    /// The masters that the minion was attached to before and after the change.
     pub step: Step,
 }
 
-/// The last steps of every minion.
+/// The most recent presence transitions of every minion, oldest first.
 #[derive(Debug, Default)]
 struct Steps(BTreeMap<MinionId, VecDeque<Past>>);
 
 impl Steps {
     fn note(&mut self, change: &Change, at: LogicalTime) {
         for (minion, step) in change.steps() {
-            let held = self.0.entry(minion.clone()).or_default();
-            if held.len() == STEPS_MAX {
-                held.pop_front();
+            let records = self.0.entry(minion.clone()).or_default();
+            if records.len() == STEPS_MAX {
+                records.pop_front();
             }
-            held.push_back(Past { at, step: *step });
+            records.push_back(Past { at, step: *step });
         }
     }
 
@@ -46,17 +47,19 @@ impl Steps {
     }
 }
 
-/// Remembers. Cheap to clone.
+/// A shared record of each minion's most recent arrivals, departures and moves. It is cheap to
+/// clone.
 #[derive(Debug, Clone, Default)]
 pub struct History(Arc<Mutex<Steps>>);
 
 impl History {
-    /// The last steps of `minion`, oldest first.
+    /// Returns the most recent presence transitions of `minion`, oldest first.
     pub fn of(&self, minion: &MinionId) -> Vec<Past> {
         self.lock().0.get(minion).into_iter().flatten().copied().collect()
     }
 
-    /// Listens until `cancel`. Who is no minion any more is forgotten.
+    /// Records presence changes until `cancel` is triggered. Drops the history of minions that are
+    /// no longer accepted.
     pub async fn listen(
         self,
         presence: Presence,
@@ -65,19 +68,21 @@ impl History {
     ) {
         let mut changes = presence.subscribe();
         loop {
-            let heard = tokio::select! {
+            let received = tokio::select! {
                 () = cancel.cancelled() => return,
-                heard = changes.recv() => heard,
+                received = changes.recv() => received,
             };
 
-            match heard {
+            match received {
                 Ok(change) => {
                     let at = replica.now();
-                    let state = Arc::clone(replica.tables());
+                    let tables = Arc::clone(replica.tables());
                     let mut steps = self.lock();
                     steps.note(&change, at);
-                    if steps.0.len() as u64 > state.counts().accepted {
-                        steps.forget(|minion| state.ordinal_of(minion).is_some());
+
+                    // More histories than accepted minions means that some keys were removed.
+                    if steps.0.len() as u64 > tables.counts().accepted {
+                        steps.forget(|minion| tables.ordinal_of(minion).is_some());
                     }
                 }
                 // Missed changes are absent from the history; later ones are recorded.

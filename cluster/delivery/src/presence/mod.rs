@@ -1,17 +1,18 @@
-//! Which minion is attached where: in memory, shared between the masters in batched deltas, never
-//! in Raft.
+//! Tracks which master each minion is attached to.
+//!
+//! Presence is held in memory. The masters exchange it in batched deltas, never through Raft.
 //!
 //! ```text
 //!   sessions ── attach, detach ──▶ Table ── PresenceUpdate ──▶ PeerChannel ──▶ every other master
 //!   every other master ── PresenceUpdate ──▶ handle_update ──▶ Table ── Change ──▶ subscribers
 //! ```
 //!
-//! [`table`] decides, this file locks it for the length of one decision and carries its messages.
-//! What it says is as good as the last message of each master, so every answer goes with its
-//! [`Coverage`].
+//! [`table`] holds the logic. This file locks the table for one operation at a time, and sends and
+//! receives its messages. The data is only as recent as the last update from each master, so
+//! results should be shown together with their [`Coverage`].
 //!
-//! **It refuses** to be authoritative: presence informs operators, and nothing that must be correct
-//! is derived from it.
+//! Presence is not authoritative. It informs operators, and nothing that must be correct is derived
+//! from it.
 
 pub mod history;
 pub mod table;
@@ -38,30 +39,34 @@ use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long changes are gathered before the others are told: people cannot see it, and a herd costs
-/// ten messages a second.
+/// The time for which presence changes are collected before they are sent to the other masters.
+/// People do not notice this delay, and a mass reconnect costs only ten messages a second.
 const GATHER: Duration = Duration::from_millis(100);
 
-/// How often a master that has nothing to say says so. A third of [`table::SILENT_AFTER`].
+/// The interval at which a master sends a presence update even if nothing has changed. It is a
+/// third of [`table::SILENT_AFTER`].
 pub const UPDATE_IDLE: Duration = Duration::from_secs(2);
 
-/// Idle intervals between two whole lists, which repair what deltas cannot: about a minute.
+/// The number of idle intervals between two full lists of sessions, which is about a minute. Full
+/// lists repair errors that deltas cannot.
 const WHOLE_EVERY: u32 = 30;
 
-/// How long a message to another master may take, an answer included.
+/// The timeout for sending a presence update to another master and receiving its response.
 pub const SEND_WITHIN: Duration = Duration::from_secs(2);
 
-/// Changes that a slow watcher of events may be behind before it is told that it lags.
+/// The number of presence changes by which a subscriber may fall behind before it gets a lag error.
 const CHANGES_WAITING_MAX: usize = 256;
 
-/// The way to the other masters.
+/// The transport that carries presence updates to the other masters.
 #[async_trait::async_trait]
 pub trait PeerChannel: Send + Sync + 'static {
-    /// Tells `to`, waiting at most [`SEND_WITHIN`]; `None` if it is not known to have arrived.
+    /// Sends `update` to the master `to` and returns its response, waiting at most [`SEND_WITHIN`].
+    /// Returns `None` if the update is not known to have arrived.
     async fn send_presence(&self, to: MasterId, update: PresenceUpdate) -> Option<Heard>;
 }
 
-/// Who is attached where, as this master knows it. Cheap to clone.
+/// A handle to this master's view of which minion is attached to which master. It is cheap to
+/// clone.
 #[derive(Clone)]
 pub struct Presence {
     shared: Arc<Shared>,
@@ -71,28 +76,37 @@ struct Shared {
     table: Mutex<Table>,
     io: Io,
     replica: Arc<dyn Replica>,
+    /// The signal that wakes the background task when there are changes to send.
     wake: Notify,
-    /// What watchers have yet to be told: a herd is one change, and who was away for a moment is
-    /// none.
+    /// The net changes that subscribers have not received yet. A mass reconnect is merged into one
+    /// change, and a minion that was only briefly offline does not appear at all.
     untold: Mutex<Change>,
     changes: broadcast::Sender<Change>,
 }
 
 impl Presence {
-    /// An empty table for the master of `replica`.
+    /// Creates an empty presence table for the master that `replica` belongs to.
     pub fn new(replica: Arc<dyn Replica>, io: Io) -> Self {
         let boot = u64::from_be_bytes(draw(io.entropy.as_ref()));
         let table = Mutex::new(Table::new(replica.id(), boot));
         let changes = broadcast::Sender::new(CHANGES_WAITING_MAX);
-        let untold = Mutex::default();
+        let unpublished = Mutex::default();
         let presence = Self {
-            shared: Arc::new(Shared { table, io, replica, wake: Notify::new(), untold, changes }),
+            shared: Arc::new(Shared {
+                table,
+                io,
+                replica,
+                wake: Notify::new(),
+                untold: unpublished,
+                changes,
+            }),
         };
         presence.learn_peers();
         presence
     }
 
-    /// Starts telling the other masters, until `cancel`. One task, tracked by `tasks`.
+    /// Spawns the task that sends presence updates to the other masters. The task is tracked by
+    /// `tasks`, and runs until `cancel` is triggered.
     pub fn start(
         &self,
         channel: Arc<dyn PeerChannel>,
@@ -103,41 +117,45 @@ impl Presence {
         tasks.spawn(async move { presence.run(channel, cancel).await });
     }
 
-    /// Where `minion` is.
+    /// Returns whether `minion` is connected, to which master, and the details of its session.
     pub fn where_is(&self, minion: &MinionId) -> Whereabouts {
         let now = self.now();
         self.shared.table.lock().where_is(minion, now)
     }
 
-    /// Every minion attached to a master that answers.
+    /// Returns all minions that are attached to this master or to a responsive peer.
     pub fn all(&self) -> BTreeSet<MinionId> {
         let now = self.now();
         self.shared.table.lock().connected(now)
     }
 
-    /// How much of the cluster is known.
+    /// Returns the number of masters whose sessions are currently known, and the total number of
+    /// masters.
     pub fn coverage(&self) -> Coverage {
         let now = self.now();
         self.shared.table.lock().coverage(now)
     }
 
-    /// How many sessions `master` has told of; `None` if it is no master.
+    /// Returns the number of sessions that `master` last reported, or `None` if it is not a known
+    /// master.
     pub fn sessions_of(&self, master: MasterId) -> Option<u64> {
         self.shared.table.lock().sessions_of(master)
     }
 
-    /// Whether `master` has told of its sessions lately.
+    /// Returns whether `master` is this master or has recently sent a presence update.
     pub fn hears(&self, master: MasterId) -> bool {
         let now = self.now();
         self.shared.table.lock().hears(master, now)
     }
 
-    /// This master could take on so many minions.
-    pub fn set_room(&self, room: AttachRoom) {
-        self.shared.table.lock().set_room(room);
+    /// Sets the rate and burst at which this master can accept more minions. The other masters
+    /// receive the values with the next presence update.
+    pub fn set_room(&self, capacity: AttachRoom) {
+        self.shared.table.lock().set_room(capacity);
     }
 
-    /// What the other masters that answer could take on together.
+    /// Returns the total rate and burst at which the other responsive masters can accept more
+    /// minions.
     pub fn room_of_others(&self) -> AttachRoom {
         let now = self.now();
         self.shared.table.lock().room_of_others(now)
@@ -149,69 +167,77 @@ impl Presence {
         self.shared.table.lock().congestion_refusal_of(master)
     }
 
-    /// What changes for the cluster as a whole, from now on.
+    /// Subscribes to future arrivals, departures and moves of minions anywhere in the cluster.
     pub fn subscribe(&self) -> broadcast::Receiver<Change> {
         self.shared.changes.subscribe()
     }
 
-    /// Takes what `from` tells of its sessions. The mesh calls this.
+    /// Applies a presence update that the mesh received from the master `from`, and returns the
+    /// response for that master.
     pub fn handle_update(&self, from: MasterId, update: PresenceUpdate) -> Heard {
         let now = self.now();
-        let (heard, change) = self.shared.table.lock().handle_update(from, update, now);
+        let (ack, change) = self.shared.table.lock().handle_update(from, update, now);
         self.announce(change);
-        heard
+        ack
     }
 
-    /// A minion is attached here.
+    /// Records that a minion has attached to this master.
     pub fn attach(&self, seat: Seat) {
         let change = self.shared.table.lock().attach(seat);
         self.announce(change);
         self.shared.wake.notify_one();
     }
 
-    /// A minion is no longer attached here.
+    /// Records that `minion` detached from this master at cluster time `at`.
     pub fn detach(&self, minion: &MinionId, at: LogicalTime) {
         let change = self.shared.table.lock().detach(minion, at);
         self.announce(change);
         self.shared.wake.notify_one();
     }
 
-    /// Records the round trip that an attached minion measured to this master. Peers get it with
-    /// the next update; it triggers none.
+    /// Records the round-trip time, in microseconds, that an attached minion measured to this
+    /// master. Peers receive it with the next update, but it does not trigger one.
     pub fn note_round_trip(&self, minion: &MinionId, round_trip_us: u64) {
         self.shared.table.lock().note_round_trip(minion, round_trip_us);
     }
 
-    /// The agent of a minion that is attached here says this of itself.
+    /// Records the status that an attached minion's agent reports, and schedules a presence update
+    /// if the status changed.
     pub fn note_agent(&self, minion: &MinionId, agent: &AgentReport) {
         if self.shared.table.lock().note_agent(minion, agent) {
             self.shared.wake.notify_one();
         }
     }
 
-    /// The agents that work as `minion` through other masters that answer.
+    /// Returns the status reports of the agents that are attached as `minion` to other responsive
+    /// masters.
     pub fn agents_elsewhere(&self, minion: &MinionId) -> Vec<AgentReport> {
         let now = self.now();
         self.shared.table.lock().agents_elsewhere(minion, now)
     }
 
+    /// Sends presence updates to the other masters and publishes changes to subscribers, until
+    /// `cancel` is triggered. Updates go out shortly after each change, and also at a fixed
+    /// interval.
     async fn run(self, channel: Arc<dyn PeerChannel>, cancel: CancellationToken) {
         let mut idle = tokio::time::interval(UPDATE_IDLE);
         idle.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut gathering: Option<Pin<Box<tokio::time::Sleep>>> = None;
+        let mut debounce: Option<Pin<Box<tokio::time::Sleep>>> = None;
 
+        // At most one update is in flight to each master.
         let mut sending: BTreeSet<MasterId> = BTreeSet::new();
         let mut outcomes = FuturesUnordered::new();
         let mut rounds: u32 = 0;
         loop {
-            let gathered = async {
-                match gathering.as_mut() {
+            let debounce_elapsed = async {
+                match debounce.as_mut() {
                     Some(sleep) => sleep.await,
                     None => std::future::pending().await,
                 }
             };
 
-            let due = tokio::select! {
+            // Wait for the next event, and determine which masters need an update.
+            let recipients = tokio::select! {
                 () = cancel.cancelled() => return,
                 _ = idle.tick() => {
                     rounds = rounds.wrapping_add(1);
@@ -219,24 +245,24 @@ impl Presence {
                     self.tell_changes();
                     self.shared.table.lock().peers()
                 }
-                () = gathered => {
-                    gathering = None;
+                () = debounce_elapsed => {
+                    debounce = None;
                     self.tell_changes();
-                    // A master that has just joined hears of this at once, not after an idle
-                    // interval.
+                    // Refresh the peers, so that a master that has just joined gets this change now
+                    // and not after an idle interval.
                     self.learn_peers();
                     self.shared.table.lock().owing()
                 }
                 () = self.shared.wake.notified() => {
-                    gathering.get_or_insert_with(|| Box::pin(tokio::time::sleep(GATHER)));
+                    debounce.get_or_insert_with(|| Box::pin(tokio::time::sleep(GATHER)));
                     continue;
                 }
                 Some((to, heard)) = outcomes.next() => {
                     sending.remove(&to);
                     let mut table = self.shared.table.lock();
                     table.handle_heard(to, heard);
-                    // What came up meanwhile goes next; a master that does not answer waits for the
-                    // idle round.
+                    // Send the changes that arrived meanwhile. A master that did not respond waits
+                    // for the next idle interval instead.
                     if heard.is_some() && table.owing().contains(&to) {
                         self.shared.wake.notify_one();
                     }
@@ -244,7 +270,7 @@ impl Presence {
                 }
             };
 
-            for to in due {
+            for to in recipients {
                 if sending.contains(&to) {
                     continue;
                 }
@@ -256,24 +282,28 @@ impl Presence {
         }
     }
 
-    fn tidy(&self, whole: bool) {
+    /// Performs periodic maintenance. It refreshes the list of peers, drops the sessions of masters
+    /// that have long been silent, and forgets minions that are no longer accepted. If `full_sync`
+    /// is set, the next update to each peer lists all sessions.
+    fn tidy(&self, full_sync: bool) {
         self.learn_peers();
         let now = self.now();
         let at = self.shared.replica.now();
         let change = {
             let mut table = self.shared.table.lock();
             table.set_congestion_refusal(self.shared.io.transport.congestion_refusal());
-            if whole {
+            if full_sync {
                 table.resync();
             }
             table.poll_lost(now, at)
         };
 
         self.announce(change);
-        let state = self.shared.replica.tables();
-        self.shared.table.lock().forget(|minion| state.ordinal_of(minion).is_some());
+        let tables = self.shared.replica.tables();
+        self.shared.table.lock().forget(|minion| tables.ordinal_of(minion).is_some());
     }
 
+    /// Updates the table's peers from the master list, leaving out masters that are still joining.
     fn learn_peers(&self) {
         let signed = self.shared.replica.tables().master_list();
         let Some(master_list) = signed.and_then(|signed| signed.peek().ok()) else { return };
@@ -284,6 +314,7 @@ impl Presence {
         self.shared.table.lock().set_peers(&masters, now);
     }
 
+    /// Queues `change` for subscribers and wakes the background task.
     fn announce(&self, change: Change) {
         if !change.is_empty() {
             self.shared.untold.lock().amend(change);
@@ -291,7 +322,7 @@ impl Presence {
         }
     }
 
-    /// Tells watchers what was gathered.
+    /// Sends the queued changes to subscribers as one net change.
     fn tell_changes(&self) {
         let change = std::mem::take(&mut *self.shared.untold.lock());
         if !change.is_empty() {
@@ -305,14 +336,14 @@ impl Presence {
     }
 }
 
-/// Presence over the mesh.
+/// A [`PeerChannel`] that sends presence updates over the mesh between the masters.
 pub struct PresenceOverMesh(pub Arc<Mesh>);
 
 #[async_trait::async_trait]
 impl PeerChannel for PresenceOverMesh {
     async fn send_presence(&self, to: MasterId, update: PresenceUpdate) -> Option<Heard> {
         match self.0.ask(to, Channel::Work, &Request::Presence(update), SEND_WITHIN).await {
-            Ok(Response::Presence(heard)) => Some(heard),
+            Ok(Response::Presence(ack)) => Some(ack),
             _ => None,
         }
     }

@@ -1,20 +1,23 @@
-//! Brings what the truth decides to the minions attached here: jobs, revocations, master lists,
-//! keepalives.
+//! Sends jobs, key revocations, master lists and keepalives to the minions attached to this master.
 //!
 //! ```text
-//!   applied entries ─▶ JobOpened  ─▶ one sealed frame to all, or an offer down each targeted session
-//!                   ─▶ Key        ─▶ evict, withdraw the capability, rekey  ·  or have the session look again
-//!                   ─▶ Directory  ─▶ every session
-//!   seated minions  ─▶ the open jobs that they have not accepted
-//!   timers          ─▶ keepalives, the sweep, the hourly key
+//!   applied entries ─▶ JobOpened  ─▶ one encrypted frame to all, or an offer to each target
+//!                   ─▶ Key        ─▶ end the session, revoke its fan-out access and rekey,
+//!                                    or have the session check its key again
+//!                   ─▶ MasterList ─▶ every session
+//!   new sessions    ─▶ the open jobs that their minions have not accepted
+//!   timers          ─▶ keepalives, the sweep, the hourly fan-out key
 //! ```
 //!
-//! **Invariants.** Nothing is published before it is applied here, and no job whose time to live is
-//! over. A revoked session is ended before the next fan-out key is drawn, and that key goes to the
-//! remaining ones only. Effects are for speed: when some were missed, the tables are read again,
-//! and the sweep offers each job to the minions that have not accepted it.
+//! Nothing is published before it is applied on this master, and an expired job is never published.
+//! A revoked session is ended before the next fan-out key is generated, and only the remaining
+//! sessions receive that key.
 //!
-//! **It refuses** to know what became of an offer: acceptance is in the truth.
+//! The effects of applied entries only make publishing fast. If some are missed, the tables are
+//! read again. A periodic *sweep* also offers each job again to the minions that have not accepted
+//! it.
+//!
+//! This module does not track the outcome of an offer. Acceptances are in the replicated state.
 
 pub mod ledger;
 
@@ -45,34 +48,35 @@ use tokio::sync::{broadcast, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How often the sweep looks for jobs whose time to be offered again has come. The setting
-/// `offer_again_ms` says when that is.
+/// The interval between sweeps, which look for jobs that are due to be offered again. The setting
+/// `offer_again_ms` determines when a job is due.
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
 
-/// Offers of one round of the sweep: two thousand minions that all missed a frame have it again
-/// within a second, and the sessions of a busy master carry little else than replies.
+/// The maximum number of job offers in one sweep. Two thousand minions that all missed a fan-out
+/// frame get the job within a second, while a busy master's sessions still carry mostly replies.
 const OFFERS_PER_ROUND_MAX: u64 = 1_000;
 
-/// Open jobs that one round looks at, each for about a microsecond: all that there may be have
-/// their turn within three seconds.
+/// The maximum number of open jobs that one sweep examines, at about a microsecond each. Even the
+/// maximum number of open jobs is covered within three seconds.
 const JOBS_PER_ROUND_MAX: usize = 2_000;
 
-/// The shortest time that a minion has to accept a job, whatever the setting says: a round trip and
-/// the fsync of a busy one.
+/// The lower bound on the setting `offer_again_ms`, in milliseconds. A busy minion needs this long
+/// for a round trip and an fsync to accept a job.
 const OFFER_AGAIN_MS_MIN: u64 = 200;
 
-/// How often a master without a majority looks whether it is back. With one, it looks every
-/// [`period::IDLE`].
+/// The interval at which a master without a quorum checks whether the quorum is back. With a
+/// quorum, it checks every [`period::IDLE`].
 const QUORUM_EVERY: Duration = Duration::from_millis(100);
 
-/// Longest life of a fan-out key.
+/// The maximum lifetime of the key that encrypts fan-out frames.
 const REKEY_EVERY: Duration = Duration::from_secs(3600);
 
-/// How long after its grant a minion may not have subscribed yet: it gets wide jobs down its
-/// session as well.
+/// The time that a newly admitted minion may need to subscribe to the fan-out. During this time,
+/// jobs that are broadcast are also sent through its session.
 const SUBSCRIBING: Duration = Duration::from_secs(3);
 
-/// Starts publishing to `sessions`, until `cancel`. One task, tracked by `tasks`.
+/// Spawns the task that publishes jobs and keepalives to the minions in `sessions`. The task is
+/// tracked by `tasks`, and runs until `cancel` is triggered. A second call only logs an error.
 pub fn start(
     replica: Arc<dyn Replica>,
     io: Io,
@@ -81,14 +85,15 @@ pub fn start(
     tasks: &TaskTracker,
     cancel: CancellationToken,
 ) {
-    let Some(seated) = sessions.take_seated() else {
-        return tracing::error!("publishing was started twice: the first one goes on");
+    let Some(admitted) = sessions.take_seated() else {
+        tracing::error!("publishing was started twice: the first one goes on");
+        return;
     };
     let publishing = Publishing::new(replica, io, publisher, sessions);
-    tasks.spawn(publishing.run(seated, cancel));
+    tasks.spawn(publishing.run(admitted, cancel));
 }
 
-/// What publishing works with.
+/// The state of the task that publishes jobs, keepalives and key changes to attached minions.
 struct Publishing {
     replica: Arc<dyn Replica>,
     clock: Arc<dyn Clock>,
@@ -96,11 +101,14 @@ struct Publishing {
     publisher: SharedPublisher,
     sessions: Sessions,
     ledger: Ledger,
-    /// Who has been offered the open jobs since it came, by number.
+    /// The ordinals of the attached minions that the ledger has already registered as new arrivals.
     known: RoaringBitmap,
     newest_job: Option<JobId>,
+    /// The sequence number of the last keepalive that was broadcast.
     sequence: u64,
+    /// Whether this master had a quorum at the last check.
     quorum: bool,
+    /// Whether the fan-out key must be replaced once the pending log entries are handled.
     rekey_due: bool,
 }
 
@@ -127,14 +135,17 @@ impl Publishing {
         }
     }
 
-    /// Publishes until `cancel`. `seated` names accepted minions that have just been seated.
-    async fn run(mut self, mut seated: mpsc::Receiver<Ordinal>, cancel: CancellationToken) {
+    /// Runs the publishing loop until `cancel` is triggered or the replica shuts down. `admitted`
+    /// yields the ordinals of accepted minions whose sessions have just started.
+    async fn run(mut self, mut admitted: mpsc::Receiver<Ordinal>, cancel: CancellationToken) {
+        // Subscribe before reading the tables, so that no change is missed in between.
         let mut effects =
             self.replica.subscribe_to(|effect| !matches!(effect, Effect::Mine { .. }), LAG_MAX);
         self.repair();
+
         let mut sweep = pin!(period::next(&*self.clock, SWEEP_EVERY));
 
-        let mut quorum = pin!(period::next(&*self.clock, QUORUM_EVERY));
+        let mut quorum_check = pin!(period::next(&*self.clock, QUORUM_EVERY));
         let mut rekey = pin!(tokio::time::sleep(REKEY_EVERY));
         let mut keepalive = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
@@ -146,13 +157,15 @@ impl Publishing {
                         return;
                     }
                 }
-                Some(ordinal) = seated.recv() => self.handle_seated(ordinal, &mut seated),
+                Some(ordinal) = admitted.recv() => self.handle_seated(ordinal, &mut admitted),
                 () = &mut keepalive => keepalive.set(tokio::time::sleep(self.keepalive())),
-                () = &mut quorum => {
+                () = &mut quorum_check => {
                     if self.quorum_changed() {
                         keepalive.set(tokio::time::sleep(self.keepalive()));
                     }
-                    quorum.set(period::next(&*self.clock, if self.quorum { period::IDLE } else { QUORUM_EVERY }));
+
+                    let interval = if self.quorum { period::IDLE } else { QUORUM_EVERY };
+                    quorum_check.set(period::next(&*self.clock, interval));
                 }
                 () = &mut sweep => {
                     self.sweep();
@@ -166,8 +179,9 @@ impl Publishing {
         }
     }
 
-    /// Takes an entry and whatever waits behind it; one new key is enough for all of them. False if
-    /// the truth is gone.
+    /// Handles `received` and every applied entry that is queued behind it. Then replaces the
+    /// fan-out key, at most once, if any of them requires that. Returns `false` if the channel has
+    /// closed.
     fn handle_received(
         &mut self,
         mut received: Result<Arc<AppliedEntry>, RecvError>,
@@ -181,6 +195,8 @@ impl Publishing {
                 Err(RecvError::Lagged(missed)) => {
                     tracing::warn!(missed, "publishing fell behind: reading the tables anew");
                     self.repair();
+
+                    // A missed entry may have revoked a minion's key.
                     self.rekey_due = true;
                 }
                 Err(RecvError::Closed) => return false,
@@ -201,6 +217,8 @@ impl Publishing {
         true
     }
 
+    /// Acts on each effect of an applied log entry. It offers new jobs, removes accepted ones from
+    /// the ledger, and passes changes of keys, labels and the master list on to the sessions.
     fn handle_entry(&mut self, entry: &AppliedEntry) {
         let now = self.clock.monotonic();
         for effect in &entry.effects {
@@ -217,8 +235,8 @@ impl Publishing {
                 Effect::Key { record, deleted } => self.handle_key(record, *deleted),
                 Effect::MasterList { master_list } => {
                     let message = Arc::new(ToMinion::MasterList(master_list.clone()));
-                    // Standby sessions too: the minion's primary master may be the one that was
-                    // removed.
+                    // Include standby sessions, because the minion's primary master may be the one
+                    // that was removed.
                     for send_queue in self.sessions.roster().everyone() {
                         send_queue.push(Arc::clone(&message));
                     }
@@ -226,6 +244,8 @@ impl Publishing {
                 Effect::Replaced => {
                     tracing::info!("a snapshot took the place of the tables: reading them anew");
                     self.repair();
+
+                    // The snapshot may include the revocation of a minion's key.
                     self.rekey_due = true;
                 }
                 Effect::Files { .. } => {}
@@ -240,67 +260,86 @@ impl Publishing {
         }
     }
 
-    /// A key changed: evicts its session if the key is no longer allowed, and otherwise has the
-    /// session check it again.
+    /// Handles a change of a minion's key. Ends the key's session if the key is no longer allowed,
+    /// and otherwise makes the session check its key again.
     fn handle_key(&mut self, record: &KeyRecord, deleted: bool) {
-        let standing = match record.state {
+        let status = match record.state {
             _ if deleted => KeyStatus::Deleted,
             KeyState::Rejected if planted::is(Planted::RejectedKeyServed) => return,
             KeyState::Rejected => KeyStatus::Rejected,
             KeyState::Denied => KeyStatus::Denied,
             KeyState::Accepted if record.cloned.is_some() => KeyStatus::Cloned,
             KeyState::Accepted | KeyState::Pending => {
-                return self.sessions.recheck(&record.public_key);
+                self.sessions.recheck(&record.public_key);
+                return;
             }
         };
 
-        if self.sessions.evict(&record.public_key, last_words(standing)) {
-            tracing::info!(minion = %record.minion, ?standing, "a session ends with its key");
+        if self.sessions.evict(&record.public_key, last_words(status)) {
+            tracing::info!(
+                minion = %record.minion,
+                standing = ?status,
+                "a session ends with its key"
+            );
         }
 
-        // Attached now or a moment ago, it may hold the key of this fan-out.
+        // A minion that was accepted may hold the fan-out key, even if it is not attached right
+        // now.
         self.rekey_due |= record.ordinal.is_some();
     }
 
+    /// Offers a newly opened job to its targets that are attached to this master, through the
+    /// fan-out or through their sessions. Adds the job to the ledger, so that it is offered again
+    /// if necessary.
     fn handle_opened(&mut self, jid: JobId, signed: &Signed<Job>, opened: LogicalTime) {
-        // The truth may be ahead of this effect: a minion that has accepted meanwhile, through
-        // another master, is left out.
-        let early = || signed.peek().ok().filter(|_| planted::is(Planted::FanOutBeforeCommit));
+        // Read the waiting minions from the tables, which may be ahead of this effect. That skips
+        // minions that have already accepted through another master. The fallback is an injected
+        // test bug.
+        let uncommitted_job =
+            || signed.peek().ok().filter(|_| planted::is(Planted::FanOutBeforeCommit));
         let waiting = self
             .replica
             .tables()
             .waiting_for(&jid)
-            .or_else(|| early().map(|job| job.targets.clone()));
+            .or_else(|| uncommitted_job().map(|job| job.targets.clone()));
         let Some(waiting) = waiting else { return };
+
         let job = match signed.peek() {
             Ok(job) => job,
-            Err(error) => return tracing::error!(%jid, %error, "a job in the log cannot be read"),
+            Err(error) => {
+                tracing::error!(%jid, %error, "a job in the log cannot be read");
+                return;
+            }
         };
         self.newest_job = self.newest_job.max(Some(jid));
 
         if self.replica.tables().batch_of(&jid).is_some()
             || job.function == saltern_wire::plan::DEPLOY
         {
-            // Its minions are told as their turns come.
+            // The minions of a batch or a deployment are offered the job later, as they are
+            // released.
             return;
         }
 
         let now = self.clock.monotonic();
         self.ledger.open(jid, waiting.clone(), opened, job.expires(), now + self.patience());
         let Some(offer) = self.offer_of(signed, job.expires()) else { return };
+
+        // Use the fan-out if the job targets enough of the attached minions.
         fault_point!("publish.before");
         let roster = self.sessions.roster();
         let route = route(roster.count_of(&waiting), roster.counts().accepted);
-        let sent = route == Route::Fanout && self.publish(&Broadcast::Job(offer.clone()));
+        let was_broadcast = route == Route::Fanout && self.publish(&Broadcast::Job(offer.clone()));
         let roster = self.sessions.roster();
 
-        // A frame reaches all subscribers. Only minions that cannot subscribe, or may not have yet,
-        // also get an offer.
+        // A broadcast reaches all subscribers. After one, only minions that cannot subscribe, or
+        // may not have done so yet, need an offer through their session.
         let unsubscribed =
             || roster.without_fanout() | roster.seated_since(now.saturating_sub(SUBSCRIBING));
-        let whom = if sent { waiting & unsubscribed() } else { waiting };
+        let minions = if was_broadcast { waiting & unsubscribed() } else { waiting };
         let message = Arc::new(ToMinion::Offer(offer));
-        for (seat, send_queue) in roster.targeted(&whom) {
+        for (seat, send_queue) in roster.targeted(&minions) {
+            // A job is not meant for a minion whose incarnation is newer than the job.
             if seat.enrolled <= opened {
                 send_queue.offer(Arc::clone(&message), now);
             }
@@ -309,38 +348,42 @@ impl Publishing {
         fault_point!("publish.after");
     }
 
-    /// Minions whose turn in a batch job has come. Never over the fan-out: every minion would
-    /// receive it.
+    /// Offers a batch job to the minions in `ordinals`, which have just been released to run it.
+    /// This never uses the fan-out, because every minion would receive the job.
     fn handle_released(&mut self, jid: JobId, ordinals: &RoaringBitmap) {
         let Some(offers) = self.replica.tables().offers_of(&jid) else { return };
         let waiting =
             offers.groups.iter().fold(RoaringBitmap::new(), |all, (_, group)| all | group);
-        let whom = ordinals & waiting;
+        let minions = ordinals & waiting;
         let due = self.clock.monotonic() + self.patience();
-        self.ledger.release(jid, &whom, offers.opened, offers.expires, due);
-        self.offer(&Due { jid, opened: offers.opened, whom });
+        self.ledger.release(jid, &minions, offers.opened, offers.expires, due);
+        self.offer(&Due { jid, opened: offers.opened, whom: minions });
     }
 
-    /// The job as it is offered now; `None` if the time `until` which it may be is over.
+    /// Builds an offer of the job that is valid until the cluster time `until`. Returns `None` if
+    /// that time has passed.
     fn offer_of(&self, signed: &Signed<Job>, until: LogicalTime) -> Option<Offer> {
         let remaining = until.since(self.replica.now());
         let remaining_ms = cast::millis(remaining);
         (remaining_ms > 0).then(|| Offer { job: signed.clone(), remaining_ms })
     }
 
-    /// Offers a job again, down the sessions: those who lack it are few, or were missed by the
-    /// fan-out.
+    /// Offers an open job to the minions in `due` through their sessions. The fan-out is not used,
+    /// because these minions are few or have already missed a broadcast.
     fn offer(&self, due: &Due) {
         let signed = match self.replica.tables().signed_job(&due.jid) {
             Ok(Some(signed)) => signed,
             Ok(None) => return,
             Err(error) => {
-                return tracing::error!(jid = %due.jid, %error, "an open job cannot be read");
+                tracing::error!(jid = %due.jid, %error, "an open job cannot be read");
+                return;
             }
         };
 
         let Some(offers) = self.replica.tables().offers_of(&due.jid) else { return };
         let now = self.clock.monotonic();
+
+        // Each group of minions has its own deadline for the offer.
         for (until, group) in offers.groups {
             let Some(offer) = self.offer_of(&signed, until) else { continue };
             let message = Arc::new(ToMinion::Offer(offer));
@@ -352,9 +395,9 @@ impl Publishing {
         }
     }
 
-    /// Offers their open jobs to those who have just come: a herd costs one look at each job, not
-    /// one a minion.
-    fn handle_seated(&mut self, first: Ordinal, seated: &mut mpsc::Receiver<Ordinal>) {
+    /// Sends labels and open jobs to the newly admitted minion `first`, and to all others queued in
+    /// `admitted`. Handling them together means that a mass reconnect examines each job only once.
+    fn handle_seated(&mut self, first: Ordinal, admitted: &mut mpsc::Receiver<Ordinal>) {
         let mut newcomers = RoaringBitmap::new();
         let mut next = Some(first);
         while let Some(ordinal) = next {
@@ -362,7 +405,7 @@ impl Publishing {
             self.known.insert(ordinal.0);
             self.ledger.seat(ordinal);
             self.tell_labels(ordinal);
-            next = seated.try_recv().ok();
+            next = admitted.try_recv().ok();
         }
 
         // A minion without the fan-out waits for a first keepalive, which confirms that its session
@@ -378,7 +421,8 @@ impl Publishing {
         self.offer_seated(&attached);
     }
 
-    /// For `grains.*` only: a run gets its labels with its pillar.
+    /// Sends a minion its labels, if it has any and is attached. The minion needs them only for the
+    /// `grains.*` functions, because a state run gets its labels together with its pillar.
     fn tell_labels(&self, ordinal: Ordinal) {
         if let Ok(Some(labels)) = self.replica.tables().labels_if_any(ordinal)
             && let Some(session) = self.sessions.roster().seated(ordinal)
@@ -387,6 +431,7 @@ impl Publishing {
         }
     }
 
+    /// Offers the next open jobs to the newly admitted minions among `attached`.
     fn offer_seated(&mut self, attached: &RoaringBitmap) {
         let round = self.round();
         for due in self.ledger.poll_seated(attached, &round) {
@@ -394,12 +439,14 @@ impl Publishing {
         }
     }
 
+    /// Returns the time that a minion has to accept a job before the job is offered again.
     fn patience(&self) -> Duration {
         Duration::from_millis(
             self.replica.tables().settings().offer_again_ms.max(OFFER_AGAIN_MS_MIN),
         )
     }
 
+    /// Returns the current time and the limits for one pass over the ledger.
     fn round(&self) -> Round {
         Round {
             time: self.replica.now(),
@@ -411,10 +458,12 @@ impl Publishing {
         }
     }
 
+    /// Offers open jobs to newly attached minions, and again to minions that have not accepted in
+    /// time.
     fn sweep(&mut self) {
         let attached = self.sessions.roster().ordinals();
 
-        // Catches up on minions whose seating was not announced because the channel was full.
+        // Register minions whose admission was not reported because the channel was full.
         for ordinal in &attached - &self.known {
             self.ledger.seat(Ordinal(ordinal));
         }
@@ -428,7 +477,8 @@ impl Publishing {
         }
     }
 
-    /// Reads the tables anew: at the start, and when effects were missed.
+    /// Checks the keys of all sessions again, and rebuilds the ledger from the tables. This runs at
+    /// start-up and whenever effects were missed.
     fn repair(&mut self) {
         self.sessions.verify_all();
         match self.read_ledger() {
@@ -441,19 +491,23 @@ impl Publishing {
         self.sweep();
     }
 
+    /// Builds a ledger of all open jobs from the tables, with every job due to be offered at once.
     fn read_ledger(&mut self) -> Result<Ledger, StoreError> {
-        let state = self.replica.tables();
+        let tables = self.replica.tables();
         let mut ledger = Ledger::default();
-        for jid in state.open_jobs() {
-            let (Some(held), Some(waiting)) = (state.job(&jid)?, state.waiting_for(&jid)) else {
+        for jid in tables.open_jobs() {
+            let (Some(stored), Some(waiting)) = (tables.job(&jid)?, tables.waiting_for(&jid))
+            else {
                 continue;
             };
-            ledger.open(jid, waiting, held.opened, held.job.expires(), Duration::ZERO);
+            ledger.open(jid, waiting, stored.opened, stored.job.expires(), Duration::ZERO);
             self.newest_job = self.newest_job.max(Some(jid));
         }
         Ok(ledger)
     }
 
+    /// Checks whether this master has gained or lost its quorum, and announces a change. Returns
+    /// whether there was one.
     fn quorum_changed(&mut self) -> bool {
         let fresh = self.replica.quorum().fresh;
         if fresh {
@@ -467,21 +521,23 @@ impl Publishing {
         changed
     }
 
-    /// Tells operators, and every minion in its session: the keepalive that follows reaches those
-    /// that listen to the fan-out.
+    /// Announces that this master has regained or lost its quorum. Operators get an event, and
+    /// every minion gets a message through its session. Fan-out subscribers also see it in the next
+    /// keepalive.
     fn tell_quorum(&self, fresh: bool) {
         let master = format!("master {}", self.replica.id());
         let kind = if fresh { "quorum_regained" } else { "quorum_lost" };
         self.sessions.rejections().proclaim(kind, &master, serde_json::json!({}));
 
-        // The answer to no ping: its number is below every one that a minion sends.
+        // Send an unsolicited pong. Its sequence number 0 is below that of any real ping.
         let pong = Arc::new(ToMinion::Pong { sequence: 0, quorum: fresh });
         for send_queue in self.sessions.roster().everyone() {
             send_queue.push(Arc::clone(&pong));
         }
     }
 
-    /// Publishes a keepalive; answers how long it is to the next.
+    /// Publishes a keepalive to all attached minions, and returns the time until the next one is
+    /// due.
     fn keepalive(&mut self) -> Duration {
         if let Some(keepalive) = self.current_keepalive(self.sequence + 1) {
             self.sequence = keepalive.sequence;
@@ -495,12 +551,12 @@ impl Publishing {
         Duration::from_millis(self.replica.tables().settings().keepalive_interval_ms.max(1))
     }
 
-    /// Builds a keepalive that describes this moment. Returns `None` before the cluster is known
-    /// here, because a minion could not check it against anything.
+    /// Builds a keepalive with this master's current status. Returns `None` if this master does not
+    /// have the cluster's id yet, because a minion could not verify such a keepalive.
     fn current_keepalive(&self, sequence: u64) -> Option<Keepalive> {
-        let state = self.replica.tables();
-        let cluster = state.cluster()?;
-        let held = state.master_list().and_then(|signed| signed.peek().ok());
+        let tables = self.replica.tables();
+        let cluster = tables.cluster()?;
+        let held = tables.master_list().and_then(|signed| signed.peek().ok());
         let master_list = held.map_or((0, 0), |held| (held.generation, held.version));
         let window = self.sessions.reconnect_window();
         let window_ms = cast::millis(window);
@@ -514,7 +570,7 @@ impl Publishing {
             quorum: self.quorum,
             reconnect_window_ms: window_ms,
             next_ms: cast::millis(self.keepalive_interval()),
-            level: state.level(),
+            level: tables.level(),
         })
     }
 
@@ -528,7 +584,8 @@ impl Publishing {
         }
     }
 
-    /// Sends a frame to all; says whether it left.
+    /// Broadcasts a frame on the fan-out, and returns whether it was sent. If the fan-out key is
+    /// used up, replaces the key and tries once more.
     fn publish(&mut self, broadcast: &Broadcast) -> bool {
         let first = self.publisher.lock().publish(broadcast);
         let outcome = match first {
@@ -547,7 +604,7 @@ impl Publishing {
         outcome.is_ok()
     }
 
-    /// A new fan-out key, for every session that is accepted now.
+    /// Replaces the fan-out key, and sends the new key to every session whose minion is accepted.
     fn rekey(&mut self) {
         let key = self.publisher.lock().rekey();
         let message = Arc::new(ToMinion::Rekey(key));

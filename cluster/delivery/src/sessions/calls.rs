@@ -1,7 +1,8 @@
-//! What an accepted minion may ask, and how it is answered.
+//! Handles the calls that an accepted minion makes, and prices them for rate limiting.
 //!
-//! Writes go through the inbox or a proposal of their own and are answered once applied here; reads
-//! are local, as old as this master's applied state, and say at which revision.
+//! A write goes through the inbox or is proposed directly, and is answered once this master has
+//! applied it. A read uses this master's tables, which may lag. Each response names the log index
+//! that it reflects.
 
 use crate::inbox::{Asker, late, settle, unreadable};
 use crate::sessions::Shared;
@@ -22,25 +23,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Most items of one call: what an entry of acceptances holds, and far more than a minion has open.
+/// The maximum number of items in one call. It equals the number of acceptances that fit into a log
+/// entry, and is far more than the open jobs of any minion.
 const ITEMS_MAX: usize = 4096;
 
-/// Most parts of one return: the largest return in the largest parts, and one for the remainder.
+/// The maximum number of parts of one return: the largest return divided by the largest part, plus
+/// one for the remainder.
 const PARTS_MAX: usize = RETURN_BYTES_MAX / RETURN_PART_BYTES_MAX + 1;
 
-/// An accepted minion that asks.
+/// The accepted minion that makes a call, and the call's deadline.
 pub struct Caller<'a> {
-    /// Its id.
+    /// The minion's id.
     pub(crate) minion: &'a MinionId,
-    /// Its number.
+    /// The minion's ordinal.
     pub(crate) ordinal: Ordinal,
-    /// Its incarnation.
+    /// The minion's incarnation, which changes when its data directory is recreated.
     pub(crate) incarnation: u64,
-    /// Its program version.
+    /// The version of the minion's agent.
     pub(crate) version: &'a str,
-    /// When it no longer waits, by this master's monotonic clock.
+    /// The time at which the minion stops waiting, on this master's monotonic clock.
     pub(crate) deadline: Duration,
-    /// Steps that its targets took and that its session has not been charged for yet.
+    /// The steps of target matching that the minion has caused, and that are not yet charged to its
+    /// session's rate limit.
     pub(crate) unpaid_steps: &'a Arc<AtomicU64>,
 }
 
@@ -50,12 +54,13 @@ impl Caller<'_> {
     }
 }
 
-/// What a call costs before it is carried out, in units of about half a millisecond of a session's
-/// share: one, and more for bytes.
+/// Returns the up-front cost of `call` for the session's rate limit. One unit is about half a
+/// millisecond of the session's allowance. A call costs one unit, plus more in proportion to its
+/// size.
 pub(crate) fn cost_of(call: &Call) -> u32 {
     let bytes: usize = match call {
         Call::Accept(jobs) => jobs.len() * 32,
-        // The answer carries the job.
+        // The response contains the job.
         Call::ClaimSlot(_) => JOB_BYTES_MAX,
         Call::Return(parts) => parts.iter().map(|part| part.body.len() + RETURN_COST_BYTES).sum(),
         Call::Facts(_) => FACTS_BYTES_MAX,
@@ -68,45 +73,50 @@ pub(crate) fn cost_of(call: &Call) -> u32 {
     1 + u32::try_from(bytes / UNIT_BYTES).unwrap_or(u32::MAX - 1)
 }
 
-/// What a request for pillar costs, which may be a rendering: a session may make 30 a second.
+/// The size in bytes that is charged for a pillar request, which may require rendering. It limits a
+/// session to 30 such requests a second.
 const PILLAR_COST_BYTES: usize = 64 * UNIT_BYTES;
 
-/// Bytes that a unit of [`cost_of`] covers.
+/// The number of bytes that cost one rate-limit unit in [`cost_of`].
 const UNIT_BYTES: usize = 32 * 1024;
 
-/// What a part of a return costs besides its body: it is a row of its own, however short. A session
-/// may bring 16,000 a second.
+/// The bytes that are charged for each part of a return in addition to its body, because even a
+/// short part becomes a table row. It limits a session to 16,000 parts a second.
 const RETURN_COST_BYTES: usize = 4 * 1024;
 
-/// Units that a return costs whose job is not open. They are rare, from outboxes that were away for
-/// long, and any minion can make them up: a session may bring 250 a second.
+/// The rate-limit units that are charged for a return whose job is not open. Real ones are rare and
+/// come from minions that were long offline, but any minion can fabricate them. This limits a
+/// session to 250 a second.
 const STRAY_UNITS: usize = 8;
 
-/// The extra cost of returns whose job is not open.
+/// Returns the extra rate-limit units for those `parts` of returns whose job is not open.
 pub(crate) fn cost_of_strays(shared: &Shared, parts: &[ReturnPart]) -> u32 {
     let strays = shared.replica.tables().count_closed(parts.iter().map(|part| &part.jid));
     cast::saturating::<u32>(strays * STRAY_UNITS)
 }
 
-/// Minions that a unit covers when a target is resolved.
+/// The number of minions that can be checked against a target for one rate-limit unit.
 const UNIT_MINIONS: u64 = 50;
 
-/// What resolving a target costs here: every accepted minion is looked at.
+/// Returns the rate-limit units for resolving one target, which examines every accepted minion.
 pub(crate) fn cost_of_target(shared: &Shared) -> u32 {
     cast::saturating::<u32>(shared.replica.tables().counts().accepted / UNIT_MINIONS)
 }
 
-/// Steps of matching that a unit covers. A call that spends a full budget costs a session more than
-/// two seconds of its share.
+/// The number of target-matching steps that cost one rate-limit unit. A call that uses its whole
+/// matching budget costs more than two seconds of the session's allowance.
 const UNIT_STEPS: u64 = 10_000;
 
-/// Returns what the steps in `unpaid_steps` cost, and resets them. They are known only after a
-/// call, so the next message pays.
+/// Returns the rate-limit units for the target-matching steps in `unpaid_steps`, and resets the
+/// counter. The steps are known only after a call, so they are charged to the next message.
 pub(crate) fn take_cost_of_steps(unpaid_steps: &AtomicU64) -> u32 {
     cast::saturating::<u32>(unpaid_steps.swap(0, Ordering::Relaxed) / UNIT_STEPS)
 }
 
-/// Carries out one call; the answer goes with a revision at which it holds.
+/// Executes one call of an accepted minion. Returns the response and a log index that it reflects.
+///
+/// Fails with `Invalid` if the call exceeds a limit or is malformed, and with another `CallError`
+/// if the cluster cannot serve it now.
 pub(crate) async fn carry_out(
     shared: &Shared,
     caller: &Caller<'_>,
@@ -120,8 +130,8 @@ pub(crate) async fn carry_out(
         Call::ClaimSlot(jid) => claim_slot(shared, caller, jid).await,
         Call::Return(parts) => {
             check_parts(&parts)?;
-            let recorded = shared.inbox.record(caller.asker(), parts).await?;
-            Ok((Answer::Recorded(recorded.0), recorded.1))
+            let (recorded, revision) = shared.inbox.record(caller.asker(), parts).await?;
+            Ok((Answer::Recorded(recorded), revision))
         }
         Call::Facts(facts) => {
             report_facts(shared, caller, facts).await.map(|revision| (Answer::Done, revision))
@@ -154,7 +164,7 @@ pub(crate) async fn carry_out(
             ))
         }
         Call::MineGet { target, function } => {
-            // Taken before the read: what is read is at least that new.
+            // Take the index before the read, so that the data is at least that recent.
             let revision = shared.replica.revision();
             super::mine::get(shared, caller, target, function)
                 .await
@@ -163,8 +173,8 @@ pub(crate) async fn carry_out(
     }
 }
 
-/// Commits the minion's acceptance of a batched job, and answers whether the minion holds its slot
-/// after that entry.
+/// Commits the minion's acceptance of a batched job, and returns whether the minion holds a slot to
+/// run it after that log entry.
 async fn claim_slot(
     shared: &Shared,
     caller: &Caller<'_>,
@@ -172,7 +182,7 @@ async fn claim_slot(
 ) -> Result<(Answer, LogIndex), CallError> {
     let accepted_at = shared.inbox.accept(caller.asker(), vec![jid]).await?;
 
-    // A minion takes a denial as final, so tables that lack the acceptance must not answer.
+    // A minion treats a denial as final, so do not respond from tables that lack the acceptance.
     let tables = shared.replica.tables();
     if tables.revision() < accepted_at {
         return Err(CallError::Unknown);
@@ -182,6 +192,8 @@ async fn claim_slot(
     Ok((Answer::Slot(verdict), accepted_at))
 }
 
+/// Fails with `Invalid` if a call has more than [`ITEMS_MAX`] items. `what` names the items in the
+/// error message.
 fn bounded(len: usize, what: &str) -> Result<(), CallError> {
     if len <= ITEMS_MAX {
         return Ok(());
@@ -191,6 +203,7 @@ fn bounded(len: usize, what: &str) -> Result<(), CallError> {
     )))
 }
 
+/// Validates the number, the sizes and the numbering of the return parts in a call.
 fn check_parts(parts: &[ReturnPart]) -> Result<(), CallError> {
     bounded(parts.len(), "parts of returns")?;
     for part in parts {
@@ -214,6 +227,7 @@ fn check_parts(parts: &[ReturnPart]) -> Result<(), CallError> {
     Ok(())
 }
 
+/// Validates the number of mine reports in a call, and each one's function name, nesting and size.
 fn check_reports(reports: &[MineReport]) -> Result<(), CallError> {
     bounded(reports.len(), "mine values")?;
     for MineReport { function, value, .. } in reports {
@@ -238,6 +252,7 @@ fn check_reports(reports: &[MineReport]) -> Result<(), CallError> {
     Ok(())
 }
 
+/// Validates the nesting depth and the total size of a minion's grains.
 fn check_facts(facts: &Map) -> Result<(), CallError> {
     check_depth(facts.values())
         .map_err(|error| CallError::Invalid(format!("the grains: {error}")))?;
@@ -250,35 +265,42 @@ fn check_facts(facts: &Map) -> Result<(), CallError> {
     Ok(())
 }
 
-/// Replicates a minion's grains if they, its version or its incarnation differ from what the truth
-/// holds.
+/// Writes a minion's grains to the log, unless the tables already hold the same grains, version and
+/// incarnation. Returns a log index at which the grains are stored.
+///
+/// Fails with `Invalid` if the grains are too large or nested too deeply, and with another
+/// `CallError` if they cannot be written before the caller's deadline.
 pub(crate) async fn report_facts(
     shared: &Shared,
     caller: &Caller<'_>,
     mut facts: Map,
 ) -> Result<LogIndex, CallError> {
     check_facts(&facts)?;
+
+    // Labels are assigned by the cluster, so ignore them in a minion's own grains.
     facts.shift_remove(LABELS_GRAIN);
     let revision = shared.replica.revision();
 
-    let held = shared.replica.tables().facts(caller.minion).map_err(|error| unreadable(&error))?;
-    let same = held.is_some_and(|mut held| {
-        held.facts.shift_remove(LABELS_GRAIN);
-        held.incarnation == caller.incarnation
-            && held.version == caller.version
-            && held.facts == facts
+    let stored =
+        shared.replica.tables().facts(caller.minion).map_err(|error| unreadable(&error))?;
+    let is_unchanged = stored.is_some_and(|mut stored| {
+        stored.facts.shift_remove(LABELS_GRAIN);
+        stored.incarnation == caller.incarnation
+            && stored.version == caller.version
+            && stored.facts == facts
     });
 
-    if same {
+    if is_unchanged {
         return Ok(revision);
     }
 
-    let left = || caller.deadline.saturating_sub(shared.io.clock.monotonic());
-    let Ok(turn) = tokio::time::timeout(left(), shared.facts.acquire()).await else {
+    // Wait for a permit, which limits how many of these large entries are in flight.
+    let time_left = || caller.deadline.saturating_sub(shared.io.clock.monotonic());
+    let Ok(permit) = tokio::time::timeout(time_left(), shared.facts.acquire()).await else {
         return Err(late(&shared.rejections));
     };
 
-    let _turn = turn.map_err(|_| CallError::Unknown)?;
+    let _permit = permit.map_err(|_| CallError::Unknown)?;
     let command = Command::Minion(MinionCommand::Facts {
         minion: caller.minion.clone(),
         incarnation: caller.incarnation,
@@ -286,7 +308,7 @@ pub(crate) async fn report_facts(
         facts,
     });
 
-    settle(shared.replica.propose(ProposeRequest::bulk(command).within(left())).await)
+    settle(shared.replica.propose(ProposeRequest::bulk(command).within(time_left())).await)
         .map(|(_, revision)| revision)
 }
 

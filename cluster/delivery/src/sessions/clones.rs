@@ -1,8 +1,8 @@
-//! Two agents under one key, as after a machine was copied. Why a restart never looks like that:
-//! [`saltern_wire::agent`].
+//! Detects two agents that use the same key, as happens after a machine is cloned.
+//! [`saltern_wire::agent`] explains why a restart is never mistaken for this.
 //!
-//! Presence only says which agents to compare; the evidence is what the two agents said. So stale
-//! presence may delay a finding, and cannot make one up.
+//! Presence only selects the agents to compare. The evidence comes from the agents' own reports, so
+//! stale presence can delay a detection but cannot cause a false one.
 
 use super::roster::SendQueue;
 use crate::inbox::settle;
@@ -15,8 +15,9 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::session::ToMinion;
 use std::sync::Arc;
 
-/// Tells `agent` of those `others` that it does not know; whether it ran at the same time as one of
-/// them.
+/// Compares `agent` with the `others` that use the same key, and returns whether it ran at the same
+/// time as any of them. Also notifies `agent`, through `send_queue`, of each one that it is unaware
+/// of.
 pub(super) fn compare<'a>(
     agent: &AgentReport,
     others: impl Iterator<Item = &'a AgentReport>,
@@ -32,8 +33,8 @@ pub(super) fn compare<'a>(
     is_cloned
 }
 
-/// Marks the key in the truth, which ends its sessions at every master. After a failure the next
-/// ping leads here again.
+/// Marks the minion's key as cloned in the replicated state, which ends its sessions on every
+/// master. A failure is only logged, because the minion's next ping triggers another attempt.
 pub(super) async fn report(replica: Arc<dyn Replica>, minion: MinionId, public_key: PublicKey) {
     tracing::warn!(%minion, "two machines work under the key of this minion");
     let command = Command::Key(KeyCommand::Cloned { minion, public_key });

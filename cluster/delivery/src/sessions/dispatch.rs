@@ -1,8 +1,8 @@
-//! Minions that an operator sends to another master: asked here, where they are attached.
+//! Tells minions attached to this master to move to another one, at an operator's request.
 //!
-//! **Invariants.** A minion is asked to move, not disconnected: it uses this master until it has
-//! switched to the other one, and stays if it reaches none. Duplicate requests within a moment (a
-//! client that asks two masters, a repeated message) reach it once.
+//! The minion is not disconnected. It uses this master until it has switched, and stays if it
+//! reaches no other master. Duplicate requests within a short time reach the minion only once. They
+//! occur when a client contacts two masters or repeats a message.
 
 use super::Sessions;
 use super::roster::SessionId;
@@ -14,42 +14,45 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Which sessions were lately asked to go where. Bounded by the sessions there are.
+/// The destination and the time of each session's most recent move request, for suppressing
+/// duplicates. There is at most one entry per session.
 #[derive(Debug, Default)]
 pub(super) struct Dispatched(BTreeMap<SessionId, (Option<MasterId>, Duration)>);
 
 impl Dispatched {
-    /// Whether this is the first time that it is asked this for as long as a move may take.
+    /// Records a request for `session` to move to `to`. Returns `false` if the same request was
+    /// already made within the time that a move may take.
     fn is_new(&mut self, session: SessionId, to: Option<MasterId>, now: Duration) -> bool {
         let within = Duration::from_millis(MOVE_WITHIN_MS);
-        self.0.retain(|_, (_, asked)| now.saturating_sub(*asked) < within);
-        let before = self.0.insert(session, (to, now));
-        let repeated = before.filter(|(asked_to, _)| *asked_to == to);
-        if let Some((_, asked)) = repeated {
-            // Repeated asking does not make the time longer after which it is asked again.
-            self.0.insert(session, (to, asked));
+        self.0.retain(|_, (_, requested_at)| now.saturating_sub(*requested_at) < within);
+        let previous = self.0.insert(session, (to, now));
+        let repeated = previous.filter(|(destination, _)| *destination == to);
+        if let Some((_, requested_at)) = repeated {
+            // Keep the original time, so that duplicates do not extend the period of suppression.
+            self.0.insert(session, (to, requested_at));
         }
         repeated.is_none()
     }
 }
 
 impl Sessions {
-    /// Asks these minions to work through `to`, or through whichever other master is best for each.
+    /// Tells `minions` to move to the master `to`, or to the best other master for each if `to` is
+    /// `None`. Returns, for each minion, whether it was told or is not attached to this master.
     pub fn dispatch(&self, minions: &[Ordinal], to: Option<MasterId>) -> Vec<(Ordinal, Dispatch)> {
-        let wish =
+        let message =
             Arc::new(ToMinion::Move { to, reason: MoveReason::Asked, within_ms: MOVE_WITHIN_MS });
         let now = self.shared.io.clock.monotonic();
         let mut dispatched = self.shared.dispatched.lock();
-        let mut ask = |ordinal| match self.shared.roster.seated(ordinal) {
+        let mut request_move = |ordinal| match self.shared.roster.seated(ordinal) {
             None => Dispatch::Absent,
             Some(session) => {
                 if dispatched.is_new(session.id, to, now) {
-                    session.send_queue.push(Arc::clone(&wish));
+                    session.send_queue.push(Arc::clone(&message));
                 }
                 Dispatch::Asked
             }
         };
-        minions.iter().map(|ordinal| (*ordinal, ask(*ordinal))).collect()
+        minions.iter().map(|ordinal| (*ordinal, request_move(*ordinal))).collect()
     }
 }
 

@@ -1,6 +1,7 @@
-//! A minion with a pending key shows an enrolment token or its `autosign_grains`.
+//! Accepts a pending key when its minion proves that it has an enrolment token or matching
+//! `autosign_grains`.
 //!
-//! **Invariant.** Only a good proof is proposed: strangers that guess write nothing into the log.
+//! Only a valid proof is proposed, so guessing writes nothing to the log.
 
 use super::roster::SendQueue;
 use super::{RETRY_AFTER_MS, Shared};
@@ -11,8 +12,8 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::enrolment::{EnrolmentCommand, PROOFS_MAX, Proof};
 use saltern_wire::session::ToMinion;
 
-/// Has the key accepted if one of `proofs` is good. If no majority decides, it ends the session, so
-/// that the minion asks again.
+/// Proposes to accept the minion's key if one of `proofs` is valid. If no majority is available to
+/// decide, ends the session so that the minion tries again.
 pub(super) async fn redeem(
     shared: &Shared,
     minion: &MinionId,
@@ -21,15 +22,16 @@ pub(super) async fn redeem(
     queue: &SendQueue,
 ) {
     let replica = &shared.replica;
-    let is_good = |proof: &&Proof| {
-        let held = replica.tables().enrolment(proof.id).ok().flatten();
-        held.is_some_and(|held| held.admits(minion, key, proof, replica.now()))
+    let is_valid = |proof: &&Proof| {
+        let enrolment = replica.tables().enrolment(proof.id).ok().flatten();
+        enrolment.is_some_and(|enrolment| enrolment.admits(minion, key, proof, replica.now()))
     };
 
-    // The token may have been made at another master a moment ago.
+    // Catch up first, because the token may have just been created on another master.
     shared.confirm().await;
 
-    let is_decided = match proofs.iter().take(PROOFS_MAX).find(is_good) {
+    // Without a valid proof, the rejection is final only if this master's tables are current.
+    let is_decided = match proofs.iter().take(PROOFS_MAX).find(is_valid) {
         Some(proof) => {
             let command = KeyCommand::Enrolment(EnrolmentCommand::Redeem(minion.clone(), *proof));
             replica.propose(ProposeRequest::control(Command::Key(command))).await.is_ok()

@@ -1,39 +1,40 @@
 //! Failover priority: when another master dies, standby sessions here are promoted before more
 //! returns are read.
 //!
-//! If a thousand minions fail over to this master during a job to all, each step of their failover
-//! would wait for seconds behind the fleet's acceptances and returns. Those can wait: they stay in
-//! the minions' outboxes until they are committed. So while the priority lasts, a session that has
-//! sent one is not read further.
+//! If a thousand minions fail over to this master during a fleet-wide job, each step of their
+//! failover would wait for seconds behind the fleet's acceptances and returns. Those are not
+//! urgent, because they stay in the minions' outboxes until they are committed. So while failover
+//! has priority, a session that has sent one is not read any further.
 //!
-//! **Invariants.** The priority ends when as many minions are seated as were told to fail over, and
-//! after [`PRIORITY_MAX`] at the latest: less than a minion waits for a pong. It begins at most
-//! once per [`CALM`], so a flapping link or a repeatedly suspected master holds returns back for at
-//! most a twentieth of the time.
+//! The priority ends once as many minions are admitted as were told to fail over, or after
+//! [`PRIORITY_MAX`], which is less than a minion waits for a pong. It starts at most once per
+//! [`COOLDOWN`]. A flapping link or a repeatedly suspected master therefore holds returns back for
+//! at most a twentieth of the time.
 
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long the priority lasts at most. Like the pause of a session that asks too much, less than
-/// its minion waits for a pong.
+/// The longest time for which returns are held back in favour of failovers. Like the pause of a
+/// rate-limited session, it is shorter than a minion waits for a pong.
 const PRIORITY_MAX: Duration = Duration::from_secs(2);
 
-/// Least time between the starts of two periods of priority.
+/// The minimum time between the starts of two periods of failover priority.
 const CALM: Duration = Duration::from_secs(40);
 
-/// With fewer moving minions than this, returns are not held back.
+/// The minimum number of minions that must fail over for returns to be held back.
 const WORTH: usize = 50;
 
 #[derive(Debug, Default)]
 struct State {
-    /// When the last one began.
+    /// The monotonic time at which the most recent period of priority began.
     began: Option<Duration>,
-    /// Who was told and is not seated yet.
+    /// The number of minions that were told to fail over and have not been admitted yet.
     missing: usize,
 }
 
-/// Whether there is one, as the sessions share it.
+/// A switch, shared by all sessions, that holds back returns while many minions fail over to this
+/// master.
 #[derive(Debug)]
 pub(crate) struct FailoverPriority {
     state: Mutex<State>,
@@ -47,17 +48,19 @@ impl Default for FailoverPriority {
 }
 
 impl FailoverPriority {
-    /// So many sessions were told that it is their turn.
-    pub fn begin(&self, told: usize, now: Duration) {
+    /// Turns failover priority on after `notified` minions were told to fail over. Does nothing if
+    /// they are too few, or if the last period of priority began too recently.
+    pub fn begin(&self, notified: usize, now: Duration) {
         let mut state = self.state.lock();
-        if told < WORTH || state.began.is_some_and(|began| now.saturating_sub(began) < CALM) {
+        if notified < WORTH || state.began.is_some_and(|began| now.saturating_sub(began) < CALM) {
             return;
         }
-        *state = State { began: Some(now), missing: told };
+        *state = State { began: Some(now), missing: notified };
         self.on.send_replace(true);
     }
 
-    /// One that had waited here was seated.
+    /// Records that a standby session has become a primary one. Turns the priority off after the
+    /// last expected minion.
     pub(crate) fn handle_seated(&self) {
         let mut state = self.state.lock();
         state.missing = state.missing.saturating_sub(1);
@@ -66,13 +69,13 @@ impl FailoverPriority {
         }
     }
 
-    /// Whether there is one now.
+    /// Returns whether failover priority is in effect at the monotonic time `now`.
     pub(crate) fn is_on(&self, now: Duration) -> bool {
         *self.on.borrow()
             && self.state.lock().began.is_some_and(|began| now.saturating_sub(began) < PRIORITY_MAX)
     }
 
-    /// Waits for the end of it.
+    /// Waits until failover priority ends. If it is still on after [`PRIORITY_MAX`], turns it off.
     pub async fn over(&self) {
         let mut on = self.on.subscribe();
         // `self` owns the sender, so it outlives every waiter.
@@ -93,6 +96,7 @@ mod tests {
         failover_priority.begin(WORTH - 1, at(1));
         assert!(!failover_priority.is_on(at(1)), "a few need no room");
 
+        // The priority lasts until the last minion arrives or the time limit passes.
         failover_priority.begin(WORTH, at(1));
         for _ in 1..WORTH {
             failover_priority.handle_seated();
@@ -103,6 +107,7 @@ mod tests {
         failover_priority.handle_seated();
         assert!(!failover_priority.is_on(at(2)));
 
+        // The priority cannot start again before the cooldown is over.
         failover_priority.handle_seated();
         failover_priority.begin(1_000, at(1) + CALM - Duration::from_millis(1));
         assert!(!failover_priority.is_on(at(40)));

@@ -1,5 +1,7 @@
-//! Proves to minions which master list is the newest: a majority signs once for a whole batch of
-//! requests.
+//! Proves to minions which master list is the newest.
+//!
+//! Each minion sends a nonce. A majority of the masters signs the list's version together with the
+//! root of a hash tree of many nonces, so one signature serves a whole batch of minions.
 
 use saltern_consensus::pki::signer::Signable;
 use saltern_consensus::replica::Replica;
@@ -10,69 +12,75 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Pause before a majority that did not sign is asked again.
+/// The delay before retrying after a majority failed to sign.
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
 
-/// So many questions for one signature mean that a fleet is starting.
+/// The number of requests in one batch that indicates that a fleet of minions is starting.
 const LARGE_BATCH: usize = 8;
 
-/// Pause after such a signature, in which more questions gather: each signature costs the masters
-/// as much as many handshakes.
+/// The delay after signing a large batch, during which more requests accumulate. Each signature
+/// costs the masters as much as many handshakes.
 const GATHER: Duration = Duration::from_millis(250);
 
-/// A minion's question, and where the answer goes.
+/// A minion's nonce, with the channel on which its proof is returned.
 type Asked = (Nonce, oneshot::Sender<FreshnessProof>);
 
-/// Takes questions. They are answered by the future that comes with it.
+/// A handle for requesting proofs that this master's master list is the newest.
 pub(crate) struct Prover(mpsc::Sender<Asked>);
 
 impl Prover {
-    /// Has the masters of `replica` sign. The future answers for ever.
+    /// Creates the handle, and the future that serves its requests by having the masters of
+    /// `replica` sign. The caller must run the future, which ends when the handle is dropped.
     pub fn new(replica: Arc<dyn Replica>) -> (Self, impl Future<Output = ()>) {
-        let (asks, waiting) = mpsc::channel(NONCES_MAX);
-        (Self(asks), answer_all(replica, waiting))
+        let (requests, waiting) = mpsc::channel(NONCES_MAX);
+        (Self(requests), answer_all(replica, waiting))
     }
 
-    /// Which master list is the newest, once a majority says so. `None` if this master is stopping.
+    /// Returns a proof, bound to `nonce`, of which master list is the newest. Waits until a
+    /// majority has signed. Returns `None` if this master is stopping.
     pub(crate) async fn prove(&self, nonce: Nonce) -> Option<FreshnessProof> {
-        let (answer, answered) = oneshot::channel();
-        self.0.send((nonce, answer)).await.ok()?;
-        answered.await.ok()
+        let (reply, proof) = oneshot::channel();
+        self.0.send((nonce, reply)).await.ok()?;
+        proof.await.ok()
     }
 }
 
+/// Serves proof requests in batches, with one signature per batch, until the channel closes. A
+/// batch that no majority signs is retried.
 async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked>) {
-    let mut asked: Vec<Asked> = Vec::new();
+    let mut batch: Vec<Asked> = Vec::new();
     loop {
-        if asked.is_empty() {
-            if waiting.recv_many(&mut asked, NONCES_MAX).await == 0 {
+        // Wait for new requests. If the last batch failed, pause and add any new ones to it.
+        if batch.is_empty() {
+            if waiting.recv_many(&mut batch, NONCES_MAX).await == 0 {
                 return;
             }
         } else {
             tokio::time::sleep(AGAIN_AFTER).await;
-            while asked.len() < NONCES_MAX
+            while batch.len() < NONCES_MAX
                 && let Ok(more) = waiting.try_recv()
             {
-                asked.push(more);
+                batch.push(more);
             }
         }
 
-        // A minion that has left meanwhile asks another master.
-        asked.retain(|(_, answer)| !answer.is_closed());
-        if asked.is_empty() {
+        // Drop the requests of minions that have disconnected. They will try another master.
+        batch.retain(|(_, reply)| !reply.is_closed());
+        if batch.is_empty() {
             continue;
         }
 
-        let tree = NonceTree::new(&asked.iter().map(|(nonce, _)| *nonce).collect::<Vec<_>>());
+        // Sign the root of a hash tree of all nonces, and give each minion its path in the tree.
+        let tree = NonceTree::new(&batch.iter().map(|(nonce, _)| *nonce).collect::<Vec<_>>());
         match sign(&*replica, &tree).await {
             Ok(newest) => {
-                let is_large = asked.len() >= LARGE_BATCH;
-                for (place, (_, answer)) in asked.drain(..).enumerate() {
-                    let leaf = cast::saturating::<u32>(place);
+                let is_large = batch.len() >= LARGE_BATCH;
+                for (index, (_, reply)) in batch.drain(..).enumerate() {
+                    let leaf = cast::saturating::<u32>(index);
                     let proof =
-                        FreshnessProof { newest: newest.clone(), leaf, beside: tree.beside(place) };
-                    // It may have left in this moment.
-                    let _ = answer.send(proof);
+                        FreshnessProof { newest: newest.clone(), leaf, beside: tree.beside(index) };
+                    // The minion may have just disconnected.
+                    let _ = reply.send(proof);
                 }
 
                 if is_large {
@@ -82,7 +90,7 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
             Err(cause) => {
                 tracing::info!(
                     cause,
-                    minions = asked.len(),
+                    minions = batch.len(),
                     "minions that start wait for a majority of the masters"
                 )
             }
@@ -90,6 +98,8 @@ async fn answer_all(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Asked
     }
 }
 
+/// Has a majority sign the current master list's version together with the root of the nonce
+/// `tree`.
 async fn sign(replica: &dyn Replica, tree: &NonceTree) -> Result<Signed<Newest>, String> {
     let master_list = replica.tables().master_list().ok_or("there is no cluster yet")?;
     let master_list = master_list.peek().map_err(|error| error.to_string())?;

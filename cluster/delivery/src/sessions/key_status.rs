@@ -1,12 +1,12 @@
-//! The status, in the truth, of the key that a handshake has proved.
+//! Determines the status of the key that a minion has proved in its handshake.
 
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::session::KeyStatus;
 use saltern_wire::testing::planted::{self, Planted};
 
-/// The standing of `key` among the records of the id it claims; `None` if the truth has never seen
-/// it there.
+/// Returns the status of `key` according to `records`, which are the key records of the minion id
+/// that it claims. Returns `None` if no record has that key.
 pub fn judge(records: &[KeyRecord], key: &PublicKey) -> Option<KeyStatus> {
     let record = records.iter().find(|record| record.public_key == *key)?;
     Some(match (record.state, record.ordinal) {
@@ -15,14 +15,15 @@ pub fn judge(records: &[KeyRecord], key: &PublicKey) -> Option<KeyStatus> {
         (KeyState::Rejected, Some(ordinal)) if planted::is(Planted::RejectedKeyServed) => {
             KeyStatus::Accepted { ordinal }
         }
-        // An accepted key has a number; one without is not obeyed.
+        // An accepted key always has an ordinal. If it is missing, treat the key as pending.
         (KeyState::Accepted, None) | (KeyState::Pending, _) => KeyStatus::Pending,
         (KeyState::Denied, _) => KeyStatus::Denied,
         (KeyState::Rejected, _) => KeyStatus::Rejected,
     })
 }
 
-/// Why a session with this standing ends, `None` if it may stay.
+/// Returns the reason for ending a session whose key has `key_status`, or `None` if the session may
+/// continue.
 pub fn farewell(key_status: KeyStatus) -> Option<&'static str> {
     match key_status {
         KeyStatus::Pending | KeyStatus::Accepted { .. } => None,

@@ -1,9 +1,9 @@
-//! Rate limits per minion, per stranger (a minion whose key is not accepted) and per source of
-//! strangers.
+//! Rate limits per minion, per stranger (a minion whose key is not accepted) and per source address
+//! of strangers.
 //!
-//! **Invariants.** What one of them is refused never depends on what another one does, with one
-//! exception: strangers share [`STRANGERS_PER_SECOND`], because each of them is an entry of the
-//! log, whatever name and address it comes under.
+//! One client's traffic never causes another's to be rejected, with one exception. All strangers
+//! share [`STRANGERS_PER_SECOND`], because each new key costs a log entry, whatever its id and
+//! address.
 
 use saltern_consensus::admission::Client;
 use saltern_consensus::admission::rate::{Bucket, Buckets};
@@ -18,65 +18,71 @@ use saltern_wire::session::{Call, CallError};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Unknown keys that are submitted a second: a rack that is switched on, not a flood. Each is an
-/// entry of the log.
+/// The number of unknown keys that may be submitted per second, from all sources together. Each
+/// costs a log entry. The rate allows for a rack that is switched on, but not for a flood.
 const STRANGERS_PER_SECOND: u32 = 200;
 
-/// Unknown keys that may come at once.
+/// The number of unknown keys that may be submitted in one burst, from all sources together.
 const STRANGERS_BURST: u32 = 500;
 
-/// Unknown keys from one address a second: half of what all of them may, so that one never takes it
-/// all.
+/// The number of unknown keys that one address may submit per second. It is half of the total rate,
+/// so that one address cannot use it all.
 const SOURCE_PER_SECOND: u32 = 100;
 
-/// Unknown keys from one address that may come at once: a rack behind one router.
+/// The number of unknown keys that one address may submit in one burst. It allows for a rack behind
+/// one router.
 const SOURCE_BURST: u32 = 250;
 
-/// Addresses of strangers that are remembered.
+/// The maximum number of source addresses whose key submissions are tracked.
 const SOURCES_MAX: usize = 8192;
 
-/// Attempts of one key to attach a second, in the long run: a minion's own back-off is slower after
-/// two.
+/// The sustained number of attach attempts per second that one key may make. A minion's own
+/// back-off is slower than this after two attempts.
 const ATTACHES_PER_SECOND: u32 = 1;
 
-/// Attempts that may come at once: masters that restart one after the other.
+/// The number of attach attempts that one key may make in a burst. It allows for masters that
+/// restart one after another.
 const ATTACHES_BURST: u32 = 30;
 
-/// Keys whose attempts are remembered: as many as there may be sessions.
+/// The maximum number of keys whose attach attempts are tracked. It equals the limit on sessions.
 const KEYS_MAX: usize = 20_000;
 
-/// What one session may ask for a second, in units of [`super::calls::cost_of`]: a minion that
-/// drains its outbox over a fast link asks for some hundreds.
+/// The rate limit of one session, in units of [`super::calls::cost_of`] per second. A minion that
+/// drains its outbox over a fast link uses a few hundred.
 const UNITS_PER_SECOND: u32 = 2_000;
 
-/// What it may ask for at once.
+/// The number of rate-limit units that one session may use in a burst.
 const UNITS_BURST: u32 = 4_000;
 
-/// Mine values of one minion a second, in the long run. Each report is an entry of the log.
+/// The sustained number of mine values per second that one minion may report. Each report costs a
+/// log entry.
 const MINE_PER_SECOND: u32 = 20;
 
-/// Mine values that may come at once: all functions that one minion may have, twice.
+/// The number of mine values that one minion may report in a burst. It is twice the maximum number
+/// of mine functions of a minion.
 const MINE_BURST: u32 = 512;
 
-/// When a minion that reports too often may come again, in milliseconds.
+/// The time in milliseconds after which a minion may retry once it has exceeded the mine rate
+/// limit.
 const MINE_RETRY_AFTER_MS: u64 = 5_000;
 
-/// Time for which a session has been read more slowly before its minion is named.
+/// The total time for which a session must have been throttled before its minion is reported to
+/// operators.
 const FLOOD_AFTER: Duration = Duration::from_secs(5);
 
-/// What all sessions of a master share.
+/// The rate limits on attach attempts and on new keys, which all sessions of a master share.
 pub struct Limits {
     strangers: Bucket,
     sources: Buckets<String>,
     attaches: Buckets<PublicKey>,
 }
 
-/// What a question for the newest master list costs a session, in units of its share: other masters
-/// work for it.
+/// The rate-limit units that a session is charged for a proof of the newest master list. The proof
+/// is expensive because other masters take part in it.
 pub const PROOF_COST: u32 = 16;
 
 impl Limits {
-    /// Starts with no requests counted.
+    /// Creates the limits with their full burst available at the monotonic time `now`.
     pub fn new(now: Duration) -> Self {
         Self {
             strangers: Bucket::new(STRANGERS_PER_SECOND, STRANGERS_BURST, now),
@@ -85,57 +91,60 @@ impl Limits {
         }
     }
 
-    /// Whether this key may try to attach.
+    /// Counts an attach attempt by `key`, and returns whether it is within the rate limit.
     pub fn attach(&mut self, key: PublicKey, now: Duration) -> bool {
         self.attaches.take(key, now)
     }
 
-    /// Whether an unknown key from `source` may be shown to the truth.
+    /// Counts the submission of an unknown key from the address `source`, and returns whether it is
+    /// within the limits for that address and for all addresses.
     pub fn submit(&mut self, source: &str, now: Duration) -> bool {
         self.sources.take(source.to_owned(), now) && self.strangers.take(now)
     }
 }
 
-/// Why a key that the truth does not hold is not shown to it; `None` if it is. What the truth would
-/// refuse anyway is refused here: each refusal of its own is an entry of the log, and strangers
-/// draw keys for nothing.
+/// Returns the reason why an unknown key for `minion` must not be submitted, or `None` if it may
+/// be. Either the id has too many denied keys, or too many keys are pending.
+///
+/// The state machine would reject such a key anyway. Checking here saves a log entry per attempt,
+/// which matters because anyone can generate keys for free.
 pub fn full(replica: &dyn Replica, minion: &MinionId, network: Option<&String>) -> Option<String> {
-    let state = replica.tables();
-    if state.key(minion).is_some() {
-        let denied = state.denied_of(minion).map_or(0, |denied| denied.len());
+    let tables = replica.tables();
+    if tables.key(minion).is_some() {
+        let denied = tables.denied_of(minion).map_or(0, |denied| denied.len());
         return (denied >= DENIED_KEYS_PER_ID_MAX).then(|| {
             format!("the id belongs to another key, and {denied} more were denied for it already")
         });
     }
 
-    if state.settings().auto_accept {
+    if tables.settings().auto_accept {
         return None;
     }
-    state.check_pending(network).err().map(|refused| refused.to_string())
+    tables.check_pending(network).err().map(|refused| refused.to_string())
 }
 
-/// The address behind a peer's name, without its port.
+/// Returns the host part of a peer's address, without the port.
 pub fn source_of(peer: &str) -> &str {
     peer.rsplit_once(':').map_or(peer, |(host, _)| host)
 }
 
-/// Whose pending keys are counted together: an IPv4 address, or the /64 network of an IPv6 one.
-/// `None` where peers have other names.
+/// Returns the network under which a peer's pending keys are counted: its IPv4 address, or the /64
+/// prefix of its IPv6 address. Returns `None` if `peer` is not an IP socket address.
 pub fn network_of(peer: &str) -> Option<String> {
     let peer: SocketAddr = peer.parse().ok()?;
     Some(Client::Remote(source(peer.ip())).to_string())
 }
 
-/// What one session has asked for.
+/// The rate limits of one minion session.
 pub struct Share {
     units: Bucket,
     mine: Bucket,
-    /// For how long it has been read more slowly, since it was last named.
+    /// The total time for which the session was throttled since it was last reported to operators.
     slowed: Duration,
 }
 
 impl Share {
-    /// A session that has not asked for anything.
+    /// Creates the limits of a new session, with their full burst available.
     pub fn new(now: Duration) -> Self {
         Self {
             units: Bucket::new(UNITS_PER_SECOND, UNITS_BURST, now),
@@ -144,7 +153,8 @@ impl Share {
         }
     }
 
-    /// Takes the price of what was asked; answers how long nothing more is read from this session.
+    /// Charges `units` to the session, and returns how long to pause before reading from it again.
+    /// Reports the minion to operators whenever its pauses add up to [`FLOOD_AFTER`].
     pub fn spend(
         &mut self,
         units: u32,
@@ -164,7 +174,9 @@ impl Share {
         pause
     }
 
-    /// Whether this call may be carried out as far as its own rate goes.
+    /// Applies the rate limit that is specific to `call`. Only mine reports have one.
+    ///
+    /// Fails with `Busy` if the minion reports mine values too often.
     pub fn admit(
         &mut self,
         call: &Call,
@@ -174,8 +186,8 @@ impl Share {
     ) -> Result<(), CallError> {
         let Call::MineReport(reports) = call else { return Ok(()) };
 
-        // More than the burst is never there at once; what a call may carry is bounded by its
-        // parser.
+        // Charge at most a full burst, because the bucket never holds more. The size of a call is
+        // limited separately when it is validated.
         let count = cast::saturating::<u32>(reports.len()).clamp(1, MINE_BURST);
         if self.mine.take_many(count, now) {
             return Ok(());

@@ -1,7 +1,7 @@
-//! The calls of a minion that carry targets: `mine.get`, and mine values with an `allow_tgt`.
+//! Handles the minion calls that contain targets: `mine.get`, and mine values with an `allow_tgt`.
 //!
-//! **Invariants.** A call has one budget for all of its targets. They are compiled and matched on a
-//! blocking thread, which minions get in turn, and the steps are charged to the session's share.
+//! All targets of one call share one budget of matching steps. They are compiled and matched on a
+//! blocking thread, which minions use in turn. The steps are charged to the session's rate limit.
 
 use super::calls::Caller;
 use super::{RETRY_AFTER_MS, Shared};
@@ -17,10 +17,15 @@ use saltern_wire::target::{Budget, Target};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Bytes of a reply that mine values may fill; the rest is for its envelope.
+/// The maximum size in bytes of the mine values in one reply. The rest of a session message is
+/// reserved for the envelope.
 const REPLY_BYTES_MAX: usize = SESSION_MESSAGE_BYTES_MAX / 2;
 
-/// Returns the values of `function` that the minions in `target` let the caller read.
+/// Returns the mine values of `function` from the minions that match `target`, limited to those
+/// that the caller may read.
+///
+/// Fails with `Invalid` if the target is invalid or too expensive, or the result is too large.
+/// Fails with `Busy` if the deadline passes or the tables cannot be read.
 pub(super) async fn get(
     shared: &Shared,
     caller: &Caller<'_>,
@@ -42,8 +47,11 @@ pub(super) async fn get(
     })
 }
 
-/// Refuses `reports` if an `allow_tgt` in them is invalid or too expensive. Once it is stored,
-/// every reader has to compile it.
+/// Checks the `allow_tgt` targets in `reports` before they are stored, because every reader will
+/// have to compile them.
+///
+/// Fails with `Invalid` if a target is invalid or too expensive, and with `Busy` if the deadline
+/// passes.
 pub(super) async fn check_readers(
     shared: &Shared,
     caller: &Caller<'_>,
@@ -67,6 +75,7 @@ pub(super) async fn check_readers(
     within_budget(shared, caller, check).await?
 }
 
+/// Reads the mine values of `function` that `minion` may see from the minions that match `target`.
 fn read(
     tables: &Tables,
     minion: &MinionId,
@@ -80,8 +89,8 @@ fn read(
     tables.gather_mine(&owners, function, Some(reader), REPLY_BYTES_MAX)
 }
 
-/// Runs `work` with a full budget when it is the caller's turn, and charges the caller for the
-/// steps.
+/// Runs `work` on a matching worker with a fresh budget of steps, and charges the steps used to the
+/// caller. Fails with `Busy` if no result is available by the caller's deadline.
 async fn within_budget<T: Send + 'static>(
     shared: &Shared,
     caller: &Caller<'_>,
@@ -91,13 +100,15 @@ async fn within_budget<T: Send + 'static>(
     let charged = move || {
         let mut budget = Budget::full();
         let result = work(&mut budget);
-        // It is charged here, because the caller may have stopped waiting.
+        // Charge the steps on the worker, because the caller may have stopped waiting.
         unpaid_steps.fetch_add(budget.steps(), Ordering::Relaxed);
         result
     };
 
-    let left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
-    match tokio::time::timeout(left, shared.matching.run(caller.minion.as_str(), charged)).await {
+    let time_left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
+    match tokio::time::timeout(time_left, shared.matching.run(caller.minion.as_str(), charged))
+        .await
+    {
         Ok(result) => result.map_err(|_| CallError::Busy { retry_after_ms: RETRY_AFTER_MS }),
         Err(_) => Err(late(&shared.rejections)),
     }

@@ -1,34 +1,35 @@
-//! The minions attached to this master, from their handshake to the end of their session.
+//! The sessions of the minions attached to this master, from the handshake to their end.
 //!
 //! ```text
-//!   Listener ─▶ slot? ─▶ handshake (so many at a time) ─▶ Attach ─▶ session task ──▶ Roster, Presence
-//!                                                            │  ▲
-//!     publishing ── evict, recheck, offer, rekey ─ SendQueue ┘  └─ key status, grant, offers, replies ─▶ minion
-//!     calls ──▶ Inbox, proposals, local reads
+//!   Listener ─▶ attach queue ─▶ handshake ─▶ Attach ─▶ session task ──▶ Roster, Presence
+//!                                                        │  ▲
+//!    publishing ── evict, offer, rekey ─▶ SendQueue ─────┘  └─ key status, grants, replies
+//!    calls from the minion ──▶ Inbox, proposals, local reads
 //! ```
 //!
-//! * [`queue`] defers minions when too many attach at once: [`slots`] says until when, [`pace`] how
-//!   many may attach per second.
-//! * [`freshness`] proves to minions that start which master list is the newest.
-//! * [`session`] is one session: a reader that decides and a [`writer`] that drains a bounded
-//!   queue.
-//! * [`clones`] notices two agents under one key.
-//! * [`standby`] sessions wait until their minion's own master is gone: [`promote`] tells them,
-//!   [`moves`] counts who came.
-//! * [`dispatch`] asks minions to move to another master at an operator's request.
-//! * [`roster`] holds all sessions; [`key_status`] looks up a key in the truth; [`calls`] answers
-//!   requests; [`limits`] says how much one minion may ask.
+//! - [`queue`] defers minions when too many attach at once. [`slots`] assigns each a time to
+//!   return, and [`pace`] determines how many may attach per second.
+//! - [`freshness`] proves to starting minions which master list is the newest.
+//! - [`session`] runs one session. Its reader makes the decisions, and its [`writer`] drains a
+//!   bounded queue.
+//! - [`clones`] detects two agents that use the same key.
+//! - [`standby`] sessions wait until their minion's primary master fails. [`promote`] then notifies
+//!   the minions, and [`moves`] counts those that switch to this master.
+//! - [`dispatch`] moves minions to another master at an operator's request.
+//! - [`roster`] holds all sessions, [`key_status`] looks up keys in the tables, [`calls`] handles
+//!   requests, and [`limits`] sets the rate limits.
 //!
-//! **Invariants.** The identity of a session is what its handshake proved. Attaching writes nothing
-//! to the log unless the key is unknown or the minion is a new incarnation. A session begins after
-//! a majority has confirmed that what is applied here is the newest, if there is one; from then on
-//! publishing ends it as soon as its revocation is applied, before the fan-out gets its next key.
+//! A session's identity is the key that its handshake proved. Attaching writes nothing to the log
+//! unless the key is unknown or the minion is a new incarnation. Before a session starts, a
+//! majority confirms that this master's tables are up to date, if a majority is reachable. From
+//! then on, publishing ends the session as soon as a revocation is applied, before the fan-out gets
+//! its next key.
 //!
-//! A minion that asks too much is read more slowly, refused or sent away ([`limits`]), counted and
-//! named.
+//! A minion that exceeds its [`limits`] is read more slowly, rejected or disconnected. Such cases
+//! are counted, and reported with the minion's id.
 //!
-//! **It refuses** new sessions while this master has had no contact to a majority since its start,
-//! or none for longer than the setting `auth_max_stale_seconds`: it could not know of a revocation.
+//! New sessions are rejected if this master has had no contact with a majority since it started, or
+//! for longer than the setting `auth_max_stale_seconds`. It could have missed a revocation.
 
 mod calls;
 mod clones;
@@ -86,88 +87,95 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How many times the time of a first word a minion that was let in has for each of the next ones.
+/// The factor by which the handshake timeout is extended for each later message of a minion that
+/// has passed the attach queue.
 const PATIENCE: u32 = 2;
 
-/// Handshakes under way at one time. At about 0.3 ms of one core each they are done at once; what
-/// the bound is for are peers that say nothing for [`HANDSHAKE_TIMEOUT_MS`]. A little more than the
-/// ZMTP proxy lets in unproven ([`saltern_pubsub::zmq::ConnectionLimits::UNPROVEN_MAX`]): the ZMTP
-/// proxy is fair between sources, a semaphore is not.
+/// The maximum number of concurrent handshakes.
+///
+/// A real handshake takes only about 0.3 ms of one core, so the limit is aimed at peers that stay
+/// silent for [`HANDSHAKE_TIMEOUT_MS`]. It is slightly above the ZMTP proxy's limit on
+/// unauthenticated connections ([`saltern_pubsub::zmq::ConnectionLimits::UNPROVEN_MAX`]). That
+/// limit should be reached first, because the proxy is fair between sources and a semaphore is not.
 const HANDSHAKES_MAX: usize = 4200;
 
-/// Sessions of one master: the file descriptors of one process, two a minion, end earlier.
+/// The maximum number of sessions on one master. A process usually runs out of file descriptors
+/// earlier, as each minion needs two.
 const SESSIONS_MAX: u64 = 20_000;
 
-/// Sessions of minions whose key is not accepted: a rack or two that wait for an operator. Accepted
-/// minions have the rest to themselves, however many strangers come.
+/// The maximum number of sessions of minions whose key is not accepted. It allows for a rack or two
+/// that wait for an operator, and leaves all remaining sessions to accepted minions.
 const STRANGER_SESSIONS_MAX: u64 = 4_000;
 
-/// Grains and incarnations proposed at one time: each is an entry of its own, of up to 256 KiB.
+/// The maximum number of concurrent proposals of minions' grains and incarnations. Each is a log
+/// entry of its own, of up to 256 KiB.
 const FACTS_IN_FLIGHT_MAX: usize = 8;
 
-/// Minions seated and not yet looked at by publishing. Its sweep finds those that did not fit.
+/// The capacity of the channel that reports newly admitted minions to the publishing task. The
+/// task's periodic sweep finds any minions that did not fit.
 const SEATED_MAX: usize = 4096;
 
-/// How long a majority may take to confirm what is applied here: two of the longest round trips,
-/// generously.
+/// The timeout for a majority to confirm that this master's tables are up to date. It is a generous
+/// allowance for two of the longest round trips.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
 
-/// The same while a master has no contact to a majority: the heartbeats of a leader that is there
-/// come many times in it, and minions of a master that is cut off wait no longer than they must.
+/// The timeout for confirming that the tables are up to date while this master has no contact with
+/// a majority. It spans many heartbeats of a live leader, but is short so that minions do not wait
+/// long at a master that is cut off.
 const CUT_OFF_WITHIN: Duration = Duration::from_secs(1);
 
-/// How long a minion's second session stays away from a master that has no room for it, in
-/// milliseconds.
+/// The time in milliseconds after which a minion may retry a standby session that this master had
+/// no capacity for.
 const STANDBY_RETRY_AFTER_MS: u64 = 60_000;
 
-/// Why a second session is not let in.
+/// The message with which a standby session is rejected for lack of capacity.
 const NO_STANDBY: &str = "this master keeps its places for minions that work through it";
 
-/// How long a minion stays away from a master that cannot serve it now, in milliseconds.
+/// The time in milliseconds after which a minion should retry if this master cannot serve it now.
 pub(crate) const RETRY_AFTER_MS: u64 = 2_000;
 
-/// What sessions are made of.
+/// The components and limits that are needed to start the minion sessions of a master.
 pub struct Parts {
-    /// The truth.
+    /// The replicated state.
     pub replica: Arc<dyn Replica>,
-    /// The edges.
+    /// The clock, the source of randomness and the network transport.
     pub io: Io,
-    /// The fan-out that accepted minions may listen to.
+    /// The fan-out socket, to which accepted minions may subscribe.
     pub publisher: SharedPublisher,
-    /// Proves this master.
+    /// The key and certificate with which this master authenticates itself to minions.
     pub credentials: MasterCredentials,
-    /// Where attached minions are shown.
+    /// The presence table in which attached minions are recorded.
     pub presence: Presence,
-    /// The way of returns into the log.
+    /// The inbox that writes minions' returns to the log.
     pub inbox: Inbox,
-    /// The state tree; a replica without a mesh has none.
+    /// The server of the state tree's files, or `None` for a replica without a mesh.
     pub file_server: Option<FileServer>,
-    /// Renders pillar; none over a truth without files.
+    /// The pillar renderer, or `None` for a replica that has no files.
     pub pillar: Option<Pillars>,
-    /// Counts what is refused, and tells who asked for it.
+    /// The log that counts rejected requests and reports their senders.
     pub rejections: Arc<RejectionLog>,
-    /// Connections that the transport lets in at the sessions' port.
+    /// The maximum number of connections that the transport accepts on the session port.
     pub connections_max: u64,
 }
 
-/// The fan-out, shared between sessions, which admit and revoke, and publishing, which publishes
-/// and rekeys. Locked for one call at a time.
+/// A shared handle to the fan-out publisher. Sessions use it to grant and revoke access, and the
+/// publishing task uses it to broadcast and to replace the key.
 #[derive(Clone)]
 pub struct SharedPublisher(Arc<Mutex<Publisher>>);
 
 impl SharedPublisher {
-    /// Shares `publisher`.
+    /// Wraps `publisher` for shared use.
     pub fn new(publisher: Publisher) -> Self {
         Self(Arc::new(Mutex::new(publisher)))
     }
 
-    /// Locks it for one call.
+    /// Locks the publisher. Hold the guard only for a single call.
     pub fn lock(&self) -> MutexGuard<'_, Publisher> {
         self.0.lock()
     }
 }
 
-/// What every session shares.
+/// The state that all minion sessions of a master share.
 pub struct Shared {
     pub(crate) replica: Arc<dyn Replica>,
     pub(crate) io: Io,
@@ -181,44 +189,48 @@ pub struct Shared {
     pub(crate) rejections: Arc<RejectionLog>,
     pub(crate) limits: Mutex<Limits>,
     queue: Arc<Queue>,
+    /// The permits that limit concurrent proposals of grains.
     pub(crate) facts: Semaphore,
-    /// Compiles and matches the targets of minions, off the runtime of the sessions.
+    /// The workers that compile and match the targets sent by minions, outside the sessions'
+    /// runtime.
     matching: FairWorkers,
     value_memory: values::ValueMemory,
-    /// Tells publishing of accepted minions that have just been seated.
+    /// The channel that reports newly admitted, accepted minions to the publishing task.
     pub(crate) seated: mpsc::Sender<Ordinal>,
     credentials: MasterCredentials,
+    /// The channel to the task that confirms with a majority that the tables are up to date.
     confirmations: mpsc::Sender<oneshot::Sender<()>>,
+    /// Whether this master has had contact with a majority at any time since it started.
     contact: AtomicBool,
-    /// This master is about to end: no minion attaches any more.
+    /// Whether this master is shutting down and rejects new sessions.
     closed: AtomicBool,
     next: AtomicU64,
-    /// Minions that came from other masters.
+    /// The metrics of minions that moved here from other masters.
     pub(crate) moves: moves::Moves,
-    /// Whether minions of a dead master change over to this one.
+    /// The switch that holds back returns while the minions of a dead master fail over to this one.
     pub(crate) failover_priority: failover_priority::FailoverPriority,
-    /// Proves to minions which master list is the newest.
+    /// The service that proves to minions which master list is the newest.
     prover: freshness::Prover,
     startups: states::Startups,
-    /// Whom an operator lately wanted elsewhere.
+    /// The sessions that were recently told to move to another master at an operator's request.
     dispatched: Mutex<dispatch::Dispatched>,
-    /// Sessions that there is room for: as many as the ZMTP proxy lets in, if that is less than
-    /// [`SESSIONS_MAX`].
+    /// The number of sessions that this master can hold: the ZMTP proxy's connection limit or
+    /// [`SESSIONS_MAX`], whichever is lower.
     places: u64,
 }
 
-/// The sessions of this master. Cheap to clone.
+/// A handle to the minion sessions of this master. It is cheap to clone.
 #[derive(Clone)]
 pub struct Sessions {
     shared: Arc<Shared>,
     address: Address,
-    /// For publishing, which takes it once.
+    /// The receiver of newly admitted minions, until the publishing task takes it.
     seated: Arc<Mutex<Option<mpsc::Receiver<Ordinal>>>>,
 }
 
 impl Sessions {
-    /// Accepts minions on `listener` until `cancel`, which also ends every session. Tasks are
-    /// tracked by `tasks`.
+    /// Starts accepting minions on `listener`. Triggering `cancel` stops that and ends every
+    /// session. All spawned tasks are tracked by `tasks`.
     pub fn start(
         parts: Parts,
         listener: Box<dyn Listener>,
@@ -237,9 +249,14 @@ impl Sessions {
             rejections,
             connections_max,
         } = parts;
-        let (seated, seated_waiting) = mpsc::channel(SEATED_MAX);
-        let (confirmations, confirmations_waiting) = mpsc::channel(HANDSHAKES_MAX);
-        tasks.spawn(confirm(Arc::clone(&replica), confirmations_waiting, cancel.clone()));
+
+        let (seated, admitted_receiver) = mpsc::channel(SEATED_MAX);
+        let (confirmations, confirmation_requests) = mpsc::channel(HANDSHAKES_MAX);
+
+        // Start the background tasks: quorum confirmation, the attach rate, freshness proofs and
+        // flow control.
+        tasks.spawn(confirm(Arc::clone(&replica), confirmation_requests, cancel.clone()));
+
         let limits = Mutex::new(Limits::new(io.clock.monotonic()));
         let queue = Arc::new(Queue::open(&io, &credentials, Arc::clone(&rejections)));
         tasks.spawn(Arc::clone(&queue).keep_pace(
@@ -247,9 +264,11 @@ impl Sessions {
             presence.clone(),
             cancel.clone(),
         ));
+
         let (prover, proving) = freshness::Prover::new(Arc::clone(&replica));
         let stopping = cancel.clone();
         tasks.spawn(async move { stopping.run_until_cancelled(proving).await });
+
         let credit = Credit::new(Arc::clone(&replica), Arc::clone(&io.clock), inbox.clone());
         tasks.spawn(credit.clone().run(cancel.clone()));
 
@@ -283,94 +302,98 @@ impl Sessions {
             places: connections_max.min(SESSIONS_MAX),
         });
 
-        let seated = Arc::new(Mutex::new(Some(seated_waiting)));
+        let seated = Arc::new(Mutex::new(Some(admitted_receiver)));
         let sessions = Self { shared: Arc::clone(&shared), address: listener.address(), seated };
         tasks.spawn(accept(shared, listener, tasks.clone(), cancel));
         sessions
     }
 
-    /// Where they are accepted.
+    /// Returns the address on which minions connect.
     pub fn address(&self) -> &Address {
         &self.address
     }
 
-    /// All sessions.
+    /// Returns the table of all sessions.
     pub fn roster(&self) -> &Roster {
         &self.shared.roster
     }
 
-    /// Minions that came from other masters.
+    /// Returns the metrics of minions that moved here from other masters.
     pub fn moves(&self) -> &moves::Moves {
         &self.shared.moves
     }
 
-    /// The way of returns into the log.
+    /// Returns the inbox that writes minions' returns to the log.
     pub fn inbox(&self) -> &Inbox {
         &self.shared.inbox
     }
 
-    /// Over how long this master's minions should spread when it dies: as long as the others take
-    /// to let them in, if they cannot do so at once. Without others, they all come back to this
-    /// one.
+    /// Returns the period over which this master's minions should spread their reconnects if it
+    /// dies.
+    ///
+    /// The period is the time that the other masters need to admit them all, or zero if they can do
+    /// so at once. If no other master has capacity, this master's own is used, as the minions will
+    /// return here.
     pub fn reconnect_window(&self) -> Duration {
         let others = self.shared.presence.room_of_others();
-        let room = if others.rate == 0 { self.queue().room() } else { others };
+        let capacity = if others.rate == 0 { self.queue().room() } else { others };
         let longest =
             Duration::from_millis(self.shared.replica.tables().settings().reconnect_window_ms_max);
-        pace::reconnect_window(self.shared.roster.counts().accepted, room, longest)
+        pace::reconnect_window(self.shared.roster.counts().accepted, capacity, longest)
     }
 
-    /// What the queue of those who want to attach is like.
+    /// Returns the current rate and statistics of the queue of minions that wait to attach.
     pub fn queue(&self) -> QueueState {
         self.shared.queue.read()
     }
 
-    /// How outboxes are drained.
+    /// Returns the flow control that paces how fast minions drain their outboxes.
     pub fn credit(&self) -> &Credit {
         &self.shared.credit
     }
 
-    /// Counts what is refused, and tells who asked for it.
+    /// Returns the log that counts rejected requests and reports their senders.
     pub fn rejections(&self) -> &Arc<RejectionLog> {
         &self.shared.rejections
     }
 
-    /// Numbers of accepted minions that have just been seated and are to be offered their open
-    /// jobs. For one taker.
+    /// Takes the receiver for the ordinals of newly admitted minions, which must be offered their
+    /// open jobs. Returns `None` after the first call.
     pub(crate) fn take_seated(&self) -> Option<mpsc::Receiver<Ordinal>> {
         self.seated.lock().take()
     }
 
-    /// Remembers that this master has contact to a majority: without any since its start, no minion
-    /// may attach.
+    /// Records that this master has had contact with a majority. No minion may attach until that
+    /// has happened once since the start.
     pub fn note_contact(&self) {
         self.shared.contact.store(true, Ordering::Relaxed);
     }
 
-    /// Refuses new sessions from now on: this master is about to end.
+    /// Rejects all new sessions from now on, because this master is shutting down.
     pub fn close(&self) {
         self.shared.closed.store(true, Ordering::Relaxed);
     }
 
-    /// Ends the session of `key` at once with these last words, withdraws its right to the fan-out
-    /// and its seat.
-    pub fn evict(&self, key: &PublicKey, last: Vec<ToMinion>) -> bool {
-        let evicted = self.shared.roster.evict(key, last);
+    /// Ends the session of `key` immediately, sending `final_messages` to its minion. Also revokes
+    /// the session's fan-out access and removes it from presence. Returns whether there was such a
+    /// session.
+    pub fn evict(&self, key: &PublicKey, final_messages: Vec<ToMinion>) -> bool {
+        let evicted = self.shared.roster.evict(key, final_messages);
         if let Some(session) = &evicted {
             self.shared.release(session);
         }
         evicted.is_some()
     }
 
-    /// The standing of `key` may have changed.
+    /// Makes the session of `key`, if there is one, read its key's status again.
     pub fn recheck(&self, key: &PublicKey) {
         if let Some(session) = self.shared.roster.get(key) {
             session.send_queue.recheck().notify_one();
         }
     }
 
-    /// Checks every session against the truth: those no longer allowed are evicted before this
-    /// returns, the others check again.
+    /// Checks the key of every session against the tables. Sessions whose key is no longer allowed
+    /// are evicted before this returns. All others are told to read their key's status again.
     pub fn verify_all(&self) {
         for session in self.shared.roster.list() {
             let key_status = match self.shared.key_status(&session.minion, &session.public_key) {
@@ -381,39 +404,39 @@ impl Sessions {
                 }
             };
 
-            // A key that the truth does not hold may be on its way there, unless it was accepted
-            // before.
-            let missing = session.seat.map(|_| KeyStatus::Deleted);
-            match key_status
-                .or(missing)
-                .filter(|key_status| key_status::farewell(*key_status).is_some())
-            {
-                Some(key_status) => {
-                    _ = self.evict(&session.public_key, session::last_words(key_status))
+            // A key that is not in the tables may still be on its way into the log. If the session
+            // was already accepted, however, its key must have been deleted.
+            let status_if_missing = session.seat.map(|_| KeyStatus::Deleted);
+            match key_status.or(status_if_missing) {
+                Some(status) if key_status::farewell(status).is_some() => {
+                    _ = self.evict(&session.public_key, session::last_words(status));
                 }
-                None => session.send_queue.recheck().notify_one(),
+                Some(_) | None => session.send_queue.recheck().notify_one(),
             }
         }
     }
 }
 
 impl Shared {
-    /// What the truth thinks of `key` under the id `minion`; `None` if it has never seen it there.
+    /// Returns the status of `key` under the id `minion`, or `None` if the tables have no record of
+    /// that key for that id.
+    ///
+    /// Fails if the table of denied keys cannot be read.
     pub fn key_status(
         &self,
         minion: &MinionId,
         key: &PublicKey,
     ) -> Result<Option<KeyStatus>, StoreError> {
-        let state = self.replica.tables();
+        let tables = self.replica.tables();
         if let Some(key_status) =
-            state.key(minion).and_then(|record| key_status::judge(&[record], key))
+            tables.key(minion).and_then(|record| key_status::judge(&[record], key))
         {
             return Ok(Some(key_status));
         }
-        Ok(key_status::judge(&state.denied_of(minion)?, key))
+        Ok(key_status::judge(&tables.denied_of(minion)?, key))
     }
 
-    /// Takes back what a session held that is no longer in the roster.
+    /// Revokes the fan-out access and the presence of a session that was removed from the roster.
     pub(crate) fn release(&self, session: &Session) {
         if let Some(seat) = session.seat {
             self.publisher.lock().revoke(seat.capability);
@@ -423,8 +446,8 @@ impl Shared {
         }
     }
 
-    /// This master's own address for its fan-out: as the master list says, which is what the
-    /// operator named.
+    /// Returns the address at which minions reach this master's fan-out. The address that the
+    /// operator configured in the master list takes precedence over the socket's own.
     fn fanout_address(&self) -> Address {
         let master_list = self.replica.tables().master_list().and_then(|signed| signed.peek().ok());
         let own =
@@ -435,13 +458,16 @@ impl Shared {
         )
     }
 
-    /// The limits that all sessions share.
+    /// Locks the rate limits that all sessions share.
     pub fn limits(&self) -> MutexGuard<'_, Limits> {
         self.limits.lock()
     }
 
-    /// Whether a minion may try to attach now. One that keeps reconnecting delays no other minion;
-    /// strangers have a part of the sessions, and never the accepted minions' part.
+    /// Checks whether a minion that has completed its handshake may attach. The limits ensure that
+    /// neither a reconnecting minion nor unaccepted ones can crowd out the accepted minions.
+    ///
+    /// Fails with the reason for the minion if its key attaches too often, if a standby session is
+    /// not allowed or does not fit, or if too many unaccepted minions are attached.
     fn admit(
         &self,
         served: &ServedSession,
@@ -459,6 +485,7 @@ impl Shared {
             Ok(Some(KeyStatus::Accepted { .. }))
         );
 
+        // A standby session needs an accepted key and spare capacity.
         let counts = self.roster.counts();
         if attach.role.is_standby() {
             if !accepted {
@@ -467,9 +494,10 @@ impl Shared {
             return standby::fits(counts, self.places).then_some(()).ok_or(NO_STANDBY);
         }
 
-        let strangers =
+        // Minions whose key is not accepted share a limited number of sessions.
+        let unaccepted =
             counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
-        if !accepted && strangers >= STRANGER_SESSIONS_MAX {
+        if !accepted && unaccepted >= STRANGER_SESSIONS_MAX {
             self.rejections.refuse_of(Reason::StrangerSessions, limits::source_of(peer));
             return Err("too many minions wait for their acceptance");
         }
@@ -477,30 +505,33 @@ impl Shared {
         Ok(())
     }
 
-    /// Makes room for those who work through this master, of those who wait; minions of `spared`
-    /// wait for good reason.
+    /// Ends excess standby sessions to free capacity for primary sessions. Standbys whose primary
+    /// master is `spared` are ended last, because they are about to be needed.
     pub(crate) fn make_room(&self, spared: Option<MasterId>) {
         let excess = standby::excess(self.roster.counts(), self.places);
         self.roster.dismiss_standbys(excess, spared, STANDBY_RETRY_AFTER_MS);
     }
 
-    /// Waits until whatever was acknowledged before is applied here, so that a decision about a key
-    /// counts for every session that begins after it. A master without contact asks as well, for a
-    /// shorter time: one that wakes up has none for a moment, and a majority that it only has to
-    /// ask. If no majority answers, [`Shared::closed`] decides.
+    /// Waits until this master has applied all writes that were acknowledged earlier, so that a
+    /// decision about a key applies to every later session.
+    ///
+    /// A master without contact with a majority also tries, with a shorter timeout, because it may
+    /// have just woken from a freeze. If no majority responds, this returns anyway, and the limit
+    /// on stale data decides whether the minion may attach.
     async fn confirm(&self) {
         if planted::is(Planted::AuthenticateFromStaleFollower) {
             return;
         }
 
-        let (answer, answered) = oneshot::channel();
-        if self.confirmations.send(answer).await.is_ok() {
-            // Dropped without an answer: this master is stopping, and so is the session.
-            let _ = answered.await;
+        let (sender, confirmed) = oneshot::channel();
+        if self.confirmations.send(sender).await.is_ok() {
+            // The sender is dropped only when this master is stopping, which also ends the session.
+            let _ = confirmed.await;
         }
     }
 
-    /// Why minions may not attach now, as a message; `None` if they may.
+    /// Returns the reason why no minion may attach now, or `None` if minions may attach. The master
+    /// may be shutting down, out of contact with a majority, or at its limit of sessions.
     fn closed(&self) -> Option<String> {
         if self.closed.load(Ordering::Relaxed) {
             return Some("this master is about to end".into());
@@ -527,35 +558,40 @@ impl Shared {
     }
 }
 
-/// Asks for all minions that attach at one time together: a herd costs a few round trips, not one
-/// each.
+/// Serves requests to confirm with a majority that this master's tables are up to date, until
+/// `cancel` is triggered. All queued requests share one confirmation, so a mass reconnect costs
+/// only a few round trips. Requests are released even if the confirmation fails.
 async fn confirm(
     replica: Arc<dyn Replica>,
     mut waiting: mpsc::Receiver<oneshot::Sender<()>>,
     cancel: CancellationToken,
 ) {
-    let mut asking = Vec::new();
+    let mut batch = Vec::new();
     loop {
-        let came = tokio::select! {
+        let count = tokio::select! {
             () = cancel.cancelled() => return,
-            came = waiting.recv_many(&mut asking, HANDSHAKES_MAX) => came,
+            count = waiting.recv_many(&mut batch, HANDSHAKES_MAX) => count,
         };
-        if came == 0 {
+        if count == 0 {
             return;
         }
 
         let within = if replica.quorum().contact { CONFIRM_WITHIN } else { CUT_OFF_WITHIN };
         if let Err(error) = replica.confirm(within).await {
-            tracing::info!(%error, "minions attach on what is applied here: no majority confirms that it is the newest");
+            tracing::info!(
+                %error,
+                "minions attach on what is applied here: no majority confirms that it is the newest"
+            );
         }
 
-        for answer in asking.drain(..) {
-            let _ = answer.send(());
+        for reply in batch.drain(..) {
+            let _ = reply.send(());
         }
     }
 }
 
-/// The accept loop.
+/// Accepts connections from minions and spawns a task for each, until `cancel` is triggered or the
+/// listener fails.
 async fn accept(
     shared: Arc<Shared>,
     mut listener: Box<dyn Listener>,
@@ -572,13 +608,16 @@ async fn accept(
         let link = match accepted {
             Ok(link) => link,
             Err(error) => {
-                tracing::error!(%error, "the listener for minions is gone: this master takes no new sessions");
+                tracing::error!(
+                    %error,
+                    "the listener for minions is gone: this master takes no new sessions"
+                );
                 return;
             }
         };
 
         let Ok(permit) = Arc::clone(&handshakes).try_acquire_owned() else {
-            // Dropped before any cryptography; the minion's back-off brings it again.
+            // Drop the connection before any cryptography. The minion retries after its back-off.
             shared.rejections.refuse_of(Reason::Handshakes, limits::source_of(&link.peer));
             continue;
         };
@@ -587,7 +626,8 @@ async fn accept(
     }
 }
 
-/// One link, from handshake to end.
+/// Serves one minion connection: the handshake, the admission checks, and then the session until it
+/// ends. `permit` is held only during the handshake.
 async fn attend(
     shared: Arc<Shared>,
     link: Link,
@@ -609,6 +649,7 @@ async fn attend(
                 return;
             }
 
+            // Catch up with the cluster first, so that a recent revocation of the key applies.
             shared.confirm().await;
             if let Some(reason) = shared.closed() {
                 tracing::info!(minion = %served.minion, %peer, %reason, "a minion may not attach");
@@ -623,49 +664,56 @@ async fn attend(
     }
 }
 
-/// Why a link brought no session.
+/// The reason why a connection did not become a session.
 #[derive(Debug, thiserror::Error)]
 enum OpenError {
     /// The handshake failed.
     #[error(transparent)]
     Session(#[from] saltern_pubsub::channel::SessionError),
-    /// The first message was late.
+    /// The minion's first message did not arrive in time, or the connection failed.
     #[error(transparent)]
     Transport(#[from] TransportError),
-    /// The first message was another.
+    /// The minion's first message was not `Attach`.
     #[error("the first message of {peer} was no attach")]
     NotAttached {
-        /// The other end's address.
+        /// The minion's network address.
         peer: String,
     },
 }
 
-/// Handshake and first message, each under its limit; `None` if the minion was given a slot
-/// instead, or left.
+/// Performs the handshake and receives the minion's `Attach` message, each with a timeout. Returns
+/// `None` if the minion was told to come back later, or disconnected before it attached.
 async fn open(shared: &Shared, link: Link) -> Result<Option<(ServedSession, Attach)>, OpenError> {
-    let within = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
+    let timeout = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
     let peer = link.peer.clone();
-    let caller = Caller::listen(link, within).await?;
+    let caller = Caller::listen(link, timeout).await?;
+
+    // If too many minions are attaching, give this one a time slot at which to return.
     let source = limits::source_of(&peer);
     if let Some(slot) = shared.queue.arrive(source, caller.ticket()) {
-        caller.turn_away(slot, within).await?;
+        caller.turn_away(slot, timeout).await?;
         return Ok(None);
     }
 
     let entropy = shared.io.entropy.as_ref();
     let clock = shared.io.clock.as_ref();
 
-    // An admitted minion gets a longer timeout: starting again costs both sides more than waiting.
-    let served = caller.serve(&shared.credentials, entropy, clock, within * PATIENCE).await;
-    let took = served.as_ref().ok().map(|served| {
+    // A minion that has passed the queue gets a longer timeout, because a retry would cost both
+    // sides more than waiting.
+    let served = caller.serve(&shared.credentials, entropy, clock, timeout * PATIENCE).await;
+
+    // Report the timings to the queue, which adapts its rate. The response time counts only for an
+    // accepted minion.
+    let timings = served.as_ref().ok().map(|served| {
         let key_status = shared.key_status(&served.minion, &served.public_key);
         let is_accepted = matches!(key_status, Ok(Some(KeyStatus::Accepted { .. })));
         (served.worked, is_accepted.then_some(served.waited))
     });
-    shared.queue.handle_over(source, took);
+    shared.queue.handle_over(source, timings);
 
+    // The first message of the session must be `Attach`.
     let mut served = served?;
-    match tokio::time::timeout(within * PATIENCE, served.receiver.recv()).await {
+    match tokio::time::timeout(timeout * PATIENCE, served.receiver.recv()).await {
         Ok(Ok(ToMaster::Attach(attach))) => Ok(Some((served, attach))),
         Ok(Ok(
             ToMaster::Ping { .. }

@@ -6,11 +6,11 @@ use saltern_wire::session::MoveReason;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Bounds of the buckets, in seconds: from a seat that is free to a majority that has to be found
-/// first.
+/// The histogram bucket bounds, in seconds, for the time to admit a moving minion. They range from
+/// an immediate admission to one that first has to wait for a majority.
 const SEAT_SECONDS: [f64; 8] = [0.001, 0.005, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0];
 
-/// Minions that came to this master from another one.
+/// The metrics of minions that moved to this master from another one.
 pub struct Moves {
     counts: Mutex<BTreeMap<MoveReason, u64>>,
     seats: Histogram,
@@ -23,19 +23,21 @@ impl Default for Moves {
 }
 
 impl Moves {
-    /// A minion works through this master from now on, `took` after it said so.
+    /// Records that a minion has moved to this master for `reason`. `took` is the time from the
+    /// minion's request until its admission.
     pub fn count(&self, reason: MoveReason, took: Duration) {
         *self.counts.lock().entry(reason).or_default() += 1;
         self.seats.observe(took.as_secs_f64());
     }
 
-    /// How many came, for every reason.
+    /// Returns the number of minions that moved here, for each reason.
     pub fn counts(&self) -> [(MoveReason, u64); MoveReason::ALL.len()] {
         let counts = self.counts.lock();
         MoveReason::ALL.map(|reason| (reason, counts.get(&reason).copied().unwrap_or(0)))
     }
 
-    /// How long it took from a minion's word until it had its seat.
+    /// Returns the histogram of the time, in seconds, from a moving minion's request until its
+    /// admission.
     pub fn seats(&self) -> &Histogram {
         &self.seats
     }

@@ -1,8 +1,8 @@
-//! Outbound messages in a session's queue, and how they are completed when they are sent.
+//! The messages in a session's send queue, and how they are updated just before they are sent.
 //!
-//! **Invariant.** A message says how things are when it leaves, not when it was queued: between the
-//! two its minion may have read slowly, or this process may have been frozen. An offer whose time
-//! ran out meanwhile does not leave at all.
+//! A message must describe the moment at which it is sent, not the moment at which it was queued.
+//! In between, the minion may have read slowly or this process may have been frozen. A job offer
+//! that has expired meanwhile is not sent at all.
 
 use saltern_wire::cast;
 use saltern_wire::codec::encode;
@@ -11,25 +11,26 @@ use saltern_wire::session::{Answer, ToMinion};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An offer that waited for less than this goes as it is: a copy of its own costs more than it
-/// says.
+/// The time in the queue below which a job offer is sent unchanged. For so small a correction of
+/// its remaining time, copying the shared message is not worthwhile.
 const WAIT_MIN: Duration = Duration::from_millis(20);
 
-/// Bytes that a message without a body of its own counts for.
+/// The base size in bytes that every queued message counts for, in addition to its body.
 const MESSAGE_BYTES: usize = 128;
 
-/// A queued message.
+/// A message that is queued for sending to a minion.
 #[derive(Debug, Clone)]
 pub struct Outbound {
-    /// What is said. Often shared between sessions.
+    /// The message, which is often shared between sessions.
     pub message: Arc<ToMinion>,
-    /// For what runs out: when it was queued, by the monotonic clock.
+    /// The monotonic time at which the message was queued. It is set only for messages that may
+    /// expire.
     pub since: Option<Duration>,
 }
 
 impl Outbound {
-    /// What it counts for in a queue, in bytes: exact for none, and of the right size for those
-    /// that can be large.
+    /// Returns the approximate size of the message in bytes, for the send queue's limit. Only the
+    /// kinds of messages that can be large are measured.
     pub fn weight(&self) -> usize {
         let body = match &*self.message {
             ToMinion::Offer(offer) => offer.job.encoded_len(),
@@ -67,8 +68,11 @@ impl Outbound {
         MESSAGE_BYTES + body
     }
 
-    /// The message as it leaves at `now`; `quorum` says whether this master is in contact with a
-    /// majority.
+    /// Returns the message as it should be sent at the monotonic time `now`, or `None` for a job
+    /// offer that has expired.
+    ///
+    /// An offer's remaining time is reduced by its time in the queue. A pong stops claiming a
+    /// quorum if `quorum` returns that this master has lost contact with the majority.
     pub fn open(self, now: Duration, quorum: impl FnOnce() -> bool) -> Option<Arc<ToMinion>> {
         let waited = self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
         match &*self.message {
@@ -141,14 +145,14 @@ mod tests {
     #[test]
     fn a_pong_tells_of_the_quorum_that_is_there_when_it_leaves() {
         let pong = |quorum| Arc::new(ToMinion::Pong { sequence: 3, quorum });
-        for (queued, leaving, told) in
+        for (when_queued, when_sent, expected) in
             [(true, true, true), (true, false, false), (false, true, false)]
         {
-            let outbound = Outbound { message: pong(queued), since: None };
+            let outbound = Outbound { message: pong(when_queued), since: None };
             assert_eq!(
-                outbound.open(SECOND, || leaving).as_deref(),
-                Some(&*pong(told)),
-                "{queued} {leaving}"
+                outbound.open(SECOND, || when_sent).as_deref(),
+                Some(&*pong(expected)),
+                "{when_queued} {when_sent}"
             );
         }
     }

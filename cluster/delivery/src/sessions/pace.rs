@@ -1,82 +1,85 @@
-//! How many minions a second this master takes on: from what a handshake costs it, and from whether
-//! it keeps up. Pure.
+//! Computes how many minions per second may attach to this master, from the cost of a handshake and
+//! from whether the master keeps up. This module does no I/O.
 //!
 //! ```text
-//!   rate = a share of all cores ÷ what a handshake's cryptography takes × ease
-//!   ease   falls by a fifth whenever the sessions' runtime runs late while minions attach, or all of them answer late; it comes
-//!          back in steps of a tenth
+//!   rate = (a share of all cores ÷ the time of a handshake's cryptography) × throttle factor
 //! ```
 //!
-//! Handshakes are measured in wall time, and the shortest of the newest few counts: the others were
-//! preempted. The factor `ease` accounts for that contention.
+//! Handshakes are measured in wall time. Only the shortest of the last few counts, because the
+//! others were preempted. The throttle factor accounts for that contention. It falls by a fifth
+//! whenever the sessions' runtime runs late while minions attach, or all recent minions respond
+//! late. Otherwise it recovers in steps of a tenth.
 //!
-//! Minions answer late when too many were let in: their hosts or the links to them are busy, with
-//! each other's handshakes in the worst case. Without that sign a fleet behind one host would try,
-//! run out of time and try again, for ever.
+//! Minions respond late when too many were admitted and their hosts or links are busy, at worst
+//! with each other's handshakes. Without this signal, a fleet on one host would time out and retry
+//! forever.
 //!
-//! **Invariants.** The rate never leaves what [`Pace::rate`] is given as its highest, and never
-//! falls below [`RATE_MIN`]. Peers that say nothing have no influence on it, nor have strangers
-//! that answer late; accepted minions that do so on purpose have none while one of the newest
-//! [`COSTS_KEPT`] does not.
+//! The rate never exceeds the limit passed to [`AttachRateEstimator::rate`], and otherwise never
+//! falls below [`RATE_MIN`]. Silent peers and slow unaccepted minions cannot influence it. Accepted
+//! minions that are slow on purpose cannot either, as long as one of the last [`SAMPLES_MAX`]
+//! responds in time.
 
 use saltern_consensus::mesh::presence::AttachRoom;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Part of all cores that goes into the cryptography of handshakes, in thousandths. The rest of
-/// what attaching costs (the ZMTP proxy, the session, its seat, its subscription) is about twice as
-/// much again, and the group has to live beside it.
+/// The share of all CPU cores that may be spent on handshake cryptography, in thousandths. The rest
+/// of attaching (the ZMTP proxy, the session, admission and subscription) costs about twice as much
+/// again, and Raft needs CPU time too.
 const SHARE_THOUSANDTHS: u64 = 250;
 
-/// Least rate, a second: what the slowest machine does.
+/// The minimum attach rate, in minions per second. Even the slowest machine can manage it.
 const RATE_MIN: f64 = 50.0;
 
-/// Highest rate, a second: beyond it, other things than cryptography decide.
+/// The maximum attach rate, in minions per second. Above it, cryptography is no longer the
+/// bottleneck.
 const RATE_MAX: f64 = 5_000.0;
 
-/// Part of a second's rate that may enter at once: a burst of that size delays no other minion.
+/// The size of the attach burst, as a fraction of one second's rate. A burst of this size does not
+/// delay other minions.
 const BURST: f64 = 0.25;
 
-/// Least burst: a small fleet never meets a queue.
+/// The minimum size of the attach burst, so that a small fleet never has to queue.
 const BURST_MIN: f64 = 128.0;
 
-/// Lateness that means that there is too much to do: a twentieth of the time that a handshake has.
-/// Heartbeats run elsewhere.
+/// The timer lateness at which the sessions' runtime counts as overloaded. It is a twentieth of the
+/// handshake timeout. Raft's heartbeats run on another runtime and are not affected.
 const LATE: Duration = Duration::from_millis(250);
 
-/// A minion's answer that takes so long means the same: the longest round trip takes less than half
-/// of it.
+/// The handshake response time at which a minion counts as overloaded. It is more than twice the
+/// longest network round trip.
 const ANSWERED_LATE: Duration = Duration::from_millis(750);
 
-/// Looks without a handshake after which the answers before them say nothing any more.
+/// The number of consecutive load checks without a handshake after which earlier response times are
+/// discarded.
 const IDLE_LOOKS_MAX: u32 = 10;
 
-/// What is left of the rate at the least, however late it is: thousands still come back in tens of
-/// seconds.
+/// The lowest factor to which overload can reduce the attach rate. Even then, thousands of minions
+/// reconnect within tens of seconds.
 const EASE_MIN: f64 = 0.05;
 
-/// Handshakes of which the shortest counts.
+/// The number of recent handshakes whose cost and response time are retained.
 const COSTS_KEPT: usize = 16;
 
-/// The rate and what it comes from.
+/// An estimator of the rate at which minions may attach, based on recent handshakes and on load.
 #[derive(Debug, Clone)]
 pub struct Pace {
     cores: u64,
-    /// What the newest handshakes took.
+    /// The time that the cryptography of each recent handshake took on this master.
     costs: VecDeque<Duration>,
-    /// How long the newest minions took to answer.
+    /// The time that each recent accepted minion took to respond during its handshake.
     waits: VecDeque<Duration>,
-    /// What is left of the rate that follows from it, [`EASE_MIN`] to 1.
+    /// The factor by which overload reduces the rate, between [`THROTTLE_MIN`] and 1.
     ease: f64,
-    /// Handshakes since the last look at the lateness.
+    /// The number of handshakes since the last load check.
     worked: u32,
-    /// Looks since the last handshake.
+    /// The number of load checks since the last handshake.
     idle: u32,
 }
 
 impl Pace {
-    /// `cost` is what a handshake took when it was tried at the start, and `cores` how many there
-    /// are.
+    /// Creates an estimator for a machine with `cores` CPU cores. `cost` is the time of a trial
+    /// handshake at start-up.
     pub fn new(cost: Duration, cores: usize) -> Self {
         let cores = u64::try_from(cores.max(1)).unwrap_or(1);
         Self {
@@ -89,68 +92,73 @@ impl Pace {
         }
     }
 
-    /// Records how long a handshake's cryptography took, and how long an accepted minion took to
-    /// answer. The delays of strangers are ignored: any peer can make a key.
-    pub fn handle_worked(&mut self, took: Duration, waited: Option<Duration>) {
+    /// Records the time `cost` of a handshake's cryptography, and the time that the minion took to
+    /// respond. `response_time` must be `None` for an unaccepted minion, because any peer can
+    /// generate a key.
+    pub fn handle_worked(&mut self, cost: Duration, response_time: Option<Duration>) {
         self.worked = self.worked.saturating_add(1);
-        for (kept, newest) in [(&mut self.costs, Some(took)), (&mut self.waits, waited)] {
+        for (samples, newest) in [(&mut self.costs, Some(cost)), (&mut self.waits, response_time)] {
             let Some(newest) = newest else { continue };
-            if kept.len() >= COSTS_KEPT {
-                kept.pop_front();
+            if samples.len() >= COSTS_KEPT {
+                samples.pop_front();
             }
-            kept.push_back(newest);
+            samples.push_back(newest);
         }
     }
 
-    /// A timer of the sessions' runtime rang so late.
+    /// Performs a load check, given how `late` a timer of the sessions' runtime fired. Lowers the
+    /// rate if the master or the minions are overloaded while handshakes take place, and raises it
+    /// if neither is.
     pub fn handle_lateness(&mut self, late: Duration) {
-        let worked = std::mem::take(&mut self.worked);
-        self.idle = if worked > 0 { 0 } else { self.idle.saturating_add(1) };
+        let handshakes = std::mem::take(&mut self.worked);
+        self.idle = if handshakes > 0 { 0 } else { self.idle.saturating_add(1) };
         if self.idle >= IDLE_LOOKS_MAX {
             self.waits.clear();
         }
 
-        let is_slow = self.waits.len() >= COSTS_KEPT
-            && self.waits.iter().all(|waited| *waited >= ANSWERED_LATE);
-        if late < LATE && !is_slow {
+        let minions_are_slow = self.waits.len() >= COSTS_KEPT
+            && self.waits.iter().all(|response_time| *response_time >= ANSWERED_LATE);
+        if late < LATE && !minions_are_slow {
             self.ease = (self.ease * 1.1).min(1.0);
-        } else if worked > 0 {
+        } else if handshakes > 0 {
             self.ease = (self.ease * 0.8).max(EASE_MIN);
         }
     }
 
-    /// Whether there has been no handshake for a while, and the rate has recovered from the last
-    /// ones.
+    /// Returns whether there has been no handshake for a while and the rate has fully recovered.
     pub fn is_idle(&self) -> bool {
         self.idle >= IDLE_LOOKS_MAX && self.ease >= 1.0
     }
 
-    /// What a handshake takes at present.
+    /// Returns the estimated cost of a handshake, which is the shortest of the recent measurements.
     pub fn cost(&self) -> Duration {
         self.costs.iter().min().copied().unwrap_or_default()
     }
 
-    /// How many a second, and how many at once. `highest` is what an operator allows, 0 for as many
-    /// as go.
-    pub fn rate(&self, highest: u32) -> (f64, f64) {
+    /// Returns the attach rate in minions per second, and the burst size. `limit` is the operator's
+    /// maximum rate, where 0 means unlimited.
+    pub fn rate(&self, limit: u32) -> (f64, f64) {
         let share = Duration::from_millis(SHARE_THOUSANDTHS * self.cores);
         let measured = share.as_secs_f64() / self.cost().as_secs_f64().max(1e-6);
         let rate = (measured.min(RATE_MAX) * self.ease).max(RATE_MIN);
-        if highest == 0 {
+        if limit == 0 {
             return (rate, (rate * BURST).max(BURST_MIN));
         }
 
-        let rate = rate.min(f64::from(highest));
-        (rate, (rate * BURST).max(BURST_MIN.min(f64::from(highest))))
+        let rate = rate.min(f64::from(limit));
+        (rate, (rate * BURST).max(BURST_MIN.min(f64::from(limit))))
     }
 }
 
-/// Over how long `minions` that lost their master spread their first attempts at others, which have
-/// so much `room` together. Nothing for those that may come at once, and never more than `longest`:
-/// behind it, slots do the rest.
-pub fn reconnect_window(minions: u64, room: AttachRoom, longest: Duration) -> Duration {
-    let behind = minions.saturating_sub(room.burst.into());
-    let window = Duration::from_millis(behind.saturating_mul(1000) / u64::from(room.rate.max(1)));
+/// Returns the period over which `minions` that have lost their master should spread their first
+/// attempts to attach elsewhere.
+///
+/// `capacity` is the total rate and burst of the other masters. The period is zero if all minions
+/// fit into the burst. It never exceeds `longest`, and the attach queue defers any excess.
+pub fn reconnect_window(minions: u64, capacity: AttachRoom, longest: Duration) -> Duration {
+    let beyond_burst = minions.saturating_sub(capacity.burst.into());
+    let window =
+        Duration::from_millis(beyond_burst.saturating_mul(1000) / u64::from(capacity.rate.max(1)));
     window.min(longest)
 }
 
@@ -209,29 +217,34 @@ mod tests {
     fn a_fleet_that_answers_late_is_let_in_more_slowly_and_one_slow_minion_changes_nothing() {
         let mut pace = Pace::new(COST, 2);
         let on_time = Duration::ZERO;
-        let mut look = |waited: &[Duration]| {
-            waited.iter().for_each(|waited| pace.handle_worked(COST, Some(*waited)));
+
+        // Records handshakes with these response times, runs a load check, and returns the rate.
+        let mut rate_after = |response_times: &[Duration]| {
+            response_times
+                .iter()
+                .for_each(|response_times| pace.handle_worked(COST, Some(*response_times)));
             pace.handle_lateness(on_time);
             rate(&pace)
         };
+
         let mut mixed = [ANSWERED_LATE; COSTS_KEPT];
-        assert_eq!(look(&mixed[1..]), 2000, "too few to tell");
-        assert_eq!(look(&mixed), 1600);
-        assert_eq!(look(&[]), 1600, "no minion finished: no reason to let in more");
+        assert_eq!(rate_after(&mixed[1..]), 2000, "too few to tell");
+        assert_eq!(rate_after(&mixed), 1600);
+        assert_eq!(rate_after(&[]), 1600, "no minion finished: no reason to let in more");
 
         mixed[3] = COST;
-        assert_eq!(look(&mixed), 1760, "only some minions answer late");
-        assert_eq!(look(&[ANSWERED_LATE; COSTS_KEPT]), 1408);
+        assert_eq!(rate_after(&mixed), 1760, "only some minions answer late");
+        assert_eq!(rate_after(&[ANSWERED_LATE; COSTS_KEPT]), 1408);
 
-        let after = (0..20).map(|_| look(&[])).last();
+        let after = (0..20).map(|_| rate_after(&[])).last();
         assert_eq!(after, Some(2000), "what was long ago says nothing");
     }
 
     #[test]
     fn minions_spread_over_as_long_as_the_others_take_for_them() {
-        let room = AttachRoom { rate: 1000, burst: 500 };
+        let capacity = AttachRoom { rate: 1000, burst: 500 };
         let longest = Duration::from_secs(30);
-        let window = |minions| reconnect_window(minions, room, longest).as_millis();
+        let window = |minions| reconnect_window(minions, capacity, longest).as_millis();
         assert_eq!(
             [0, 300, 500, 2_000, 6_000].map(window),
             [0, 0, 0, 1_500, 5_500],
@@ -244,11 +257,11 @@ mod tests {
             "no master that could take them is known"
         );
         assert_eq!(
-            reconnect_window(6_000, room, Duration::from_secs(2)).as_millis(),
+            reconnect_window(6_000, capacity, Duration::from_secs(2)).as_millis(),
             2_000,
             "as an operator limits it"
         );
-        assert_eq!(reconnect_window(6_000, room, Duration::ZERO), Duration::ZERO);
+        assert_eq!(reconnect_window(6_000, capacity, Duration::ZERO), Duration::ZERO);
     }
 
     #[test]

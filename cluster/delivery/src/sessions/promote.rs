@@ -1,16 +1,18 @@
-//! Detects dead or frozen masters and promotes the standby sessions of their minions; asks minions
-//! to fail back.
+//! Detects dead or frozen masters, and tells their minions to fail over to their standby sessions
+//! here. Also tells minions to fail back to this master if they prefer it.
 //!
 //! ```text
-//!   a peer misses a probe ─▶ doubted: asked once more ─▶ gone ─▶ Promote to every session here whose minion works through it
-//!   a standby is `failback_seconds` old, and its minion prefers this master ─▶ Move, at a limited rate
+//!   a peer misses a probe ─▶ suspected: probed once more ─▶ dead
+//!     ─▶ Promote to every standby session whose minion uses that peer
+//!   a standby session is `failback_seconds` old, and its minion prefers this master
+//!     ─▶ Move, at a limited rate
 //! ```
 //!
-//! [`Peers`] decides, [`follow`] probes and sends. A minion pings its master once more before it
-//! fails over, so a false alarm costs one ping.
+//! [`FailureDetector`] makes the decisions, and [`run_failover`] sends the probes and messages. A
+//! minion pings its master once more before it fails over, so a false alarm costs only one ping.
 //!
-//! **Invariants.** A master that has no contact to a majority says nothing of others: it is
-//! probably the one that is cut off.
+//! A master without contact with a majority reports no other master as dead, because it is probably
+//! the one that is cut off.
 
 use super::{Sessions, standby};
 use saltern_consensus::handle::Consensus;
@@ -25,124 +27,138 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Pause between two looks, while a master is missed or minions are called home.
+/// The interval between checks while another master is unresponsive or minions are failing back.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long a doubted master may take to say that it lives: the longest round trip between regions,
-/// twice.
+/// The timeout of the extra probe to a suspected master. It is twice the longest round trip between
+/// regions.
 const DENY_WITHIN: Duration = Duration::from_millis(600);
 
-/// How often those who still work through a dead master are told again: they attached meanwhile, or
-/// reached it that time.
+/// The interval at which minions that still use a dead master are told again to fail over. They may
+/// have attached since the last notice, or could still reach that master then.
 const TELL_AGAIN: Duration = Duration::from_secs(5);
 
-/// Minions that change to this master a second when another one dies. A change costs a seat and a
-/// connection to the fan-out, and no handshake.
+/// The number of minions per second that fail over to this master when another one dies. A failover
+/// costs an admission and a fan-out connection, but no handshake.
 const PROMOTIONS_PER_SECOND: u64 = 1_000;
 
-/// How long a minion may take to come home, in milliseconds.
+/// The time in milliseconds that a minion is given to fail back to this master.
 const HOME_WITHIN_MS: u64 = 10_000;
 
-/// What is thought of one other master.
+/// This master's assessment of whether another master is alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Health {
-    /// It answers.
+    /// The master responds to probes.
     Well,
-    /// It missed a probe, and is asked once more.
+    /// The master has missed a probe, and is being probed once more.
     Doubted,
-    /// It did not answer then either. When its minions were told last.
+    /// The master has missed the extra probe too. The field is the monotonic time at which its
+    /// minions were last told to fail over.
     Gone { told: Option<Duration> },
 }
 
-/// What to do about another master.
+/// An action to take about another master that does not respond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Ask it whether it lives.
+    /// Probe the master once more.
     Ask(MasterId),
-    /// Tell its minions that it does not.
+    /// Tell the master's minions to fail over.
     Tell(MasterId),
 }
 
-/// What is thought of the other masters. Pure. Only who was well once can be missed.
+/// The failure detector for the other masters, without I/O. A master can be considered dead only if
+/// it was once seen alive.
 #[derive(Debug, Default)]
 pub(crate) struct Peers(BTreeMap<MasterId, Health>);
 
 impl Peers {
-    /// These answered their last probe, of these; `sure` says whether this master may judge.
+    /// Updates the state of each master in `listed`, given that those in `reachable` answered their
+    /// last probe. Returns the actions to take. Minions are told to fail over only if
+    /// `has_majority` is set, which means that this master is in contact with a majority.
     pub fn handle_look(
         &mut self,
         listed: &BTreeSet<MasterId>,
         reachable: &BTreeSet<MasterId>,
-        sure: bool,
+        has_majority: bool,
         now: Duration,
     ) -> Vec<Step> {
         self.0.retain(|id, _| listed.contains(id));
-        let mut steps = Vec::new();
+        let mut actions = Vec::new();
         for id in listed {
             if reachable.contains(id) {
                 self.0.insert(*id, Health::Well);
                 continue;
             }
 
+            // A master that was never seen alive has no entry, and is not suspected.
             let Some(health) = self.0.get_mut(id) else { continue };
             match health {
                 Health::Well => {
                     *health = Health::Doubted;
-                    steps.push(Step::Ask(*id));
+                    actions.push(Step::Ask(*id));
                 }
                 Health::Doubted => {}
                 Health::Gone { told } => {
-                    if sure && told.is_none_or(|told| now.saturating_sub(told) >= TELL_AGAIN) {
+                    if has_majority
+                        && told.is_none_or(|told| now.saturating_sub(told) >= TELL_AGAIN)
+                    {
                         *told = Some(now);
-                        steps.push(Step::Tell(*id));
+                        actions.push(Step::Tell(*id));
                     }
                 }
             }
         }
 
-        steps
+        actions
     }
 
-    /// A doubted master was asked once more.
+    /// Records whether the suspected master `id` answered the extra probe.
     pub(crate) fn handle_asked(&mut self, id: MasterId, answered: bool) {
         if let Some(health @ Health::Doubted) = self.0.get_mut(&id) {
-            // One that answers late is looked at again with the next probe.
+            // A master that responded is suspected again if it misses the next regular probe.
             *health = if answered { Health::Well } else { Health::Gone { told: None } };
         }
     }
 }
 
-/// Watches the other masters for the sessions that wait here, and calls minions home, until `stop`.
+/// Runs failover and failback for the standby sessions on this master, until `stop` is triggered.
 pub async fn follow(consensus: Consensus, sessions: Sessions, stop: CancellationToken) {
+    let both = async {
+        tokio::join!(watch(&consensus, &sessions), call_home(&consensus, &sessions));
+    };
     tokio::select! {
         () = stop.cancelled() => {}
-        ((), ()) = async { tokio::join!(watch(&consensus, &sessions), call_home(&consensus, &sessions)) } => {}
+        () = both => {}
     }
 }
 
+/// Monitors the other masters forever, and tells the minions of a dead one to fail over.
 async fn watch(consensus: &Consensus, sessions: &Sessions) {
     let mut peers = Peers::default();
     loop {
         let missed_probe = consensus.missed_probe();
         let mut listed = consensus.mesh().listed();
         listed.remove(&consensus.id());
-        let sure = consensus.quorum().contact;
+        let has_majority = consensus.quorum().contact;
         let now = consensus.clock().monotonic();
-        let steps = peers.handle_look(&listed, &consensus.answering(), sure, now);
-        let asked = steps.iter().filter_map(|step| match step {
+        let actions = peers.handle_look(&listed, &consensus.answering(), has_majority, now);
+
+        // Probe all suspected masters concurrently.
+        let probes = actions.iter().filter_map(|action| match action {
             Step::Ask(id) => Some(async move { (*id, answers(consensus, *id).await) }),
             Step::Tell(_) => None,
         });
-        for (id, answered) in futures::future::join_all(asked).await {
+        for (id, answered) in futures::future::join_all(probes).await {
             peers.handle_asked(id, answered);
         }
 
-        for step in &steps {
-            if let Step::Tell(peer) = step {
+        for action in &actions {
+            if let Step::Tell(peer) = action {
                 tell(sessions, *peer, now);
             }
         }
 
+        // Check often while a master is unresponsive, and at once when a probe is missed.
         let pause =
             if listed.is_subset(&consensus.answering()) { period::IDLE } else { LOOK_EVERY };
         tokio::select! {
@@ -152,57 +168,66 @@ async fn watch(consensus: &Consensus, sessions: &Sessions) {
     }
 }
 
+/// Probes the master `id`, and returns whether it responded in time.
 async fn answers(consensus: &Consensus, id: MasterId) -> bool {
     let reply = consensus.mesh().ask(id, Channel::Control, &Request::Probe, DENY_WITHIN).await;
     matches!(reply, Ok(Response::Probe { .. }))
 }
 
-/// Tells every session that waits here for `peer` that it may be its turn.
+/// Tells each standby session whose primary master is `peer` to fail over. The minions get
+/// staggered time slots, which limits the rate at which they arrive.
 fn tell(sessions: &Sessions, peer: MasterId, now: Duration) {
-    let meant = sessions.roster().standbys(|standby| standby.primary == peer);
-    let count = meant.len();
+    let affected = sessions.roster().standbys(|standby| standby.primary == peer);
+    let count = affected.len();
     sessions.shared.failover_priority.begin(count, now);
-    for (place, (_, standby)) in meant.into_iter().enumerate() {
-        let slot = standby::slot(place, PROMOTIONS_PER_SECOND);
+    for (index, (_, standby)) in affected.into_iter().enumerate() {
+        let slot = standby::slot(index, PROMOTIONS_PER_SECOND);
         let slot_ms = cast::millis(slot);
         standby.send_queue.push(Arc::new(ToMinion::Promote { peer, slot_ms }));
     }
 
     if count > 0 {
-        tracing::warn!(%peer, minions = count, "a master does not answer: notifying its minions on standby here");
+        tracing::warn!(
+            %peer,
+            minions = count,
+            "a master does not answer: notifying its minions on standby here"
+        );
     }
 }
 
-/// Calls minions home that would rather be here, once this master has been well for long enough.
+/// Tells minions that prefer this master to fail back to it, once their standby session has lasted
+/// `failback_seconds`. Runs forever, and moves at most `failback_per_second` minions per second.
 async fn call_home(consensus: &Consensus, sessions: &Sessions) {
-    let mut asked: BTreeMap<PublicKey, Duration> = BTreeMap::new();
-    let mut last = consensus.clock().monotonic();
+    let mut requested_at: BTreeMap<PublicKey, Duration> = BTreeMap::new();
+    let mut last_refill = consensus.clock().monotonic();
     let mut budget = 0.0_f64;
-    let mut called = 0;
+    let mut unlogged_count = 0;
     loop {
-        consensus.next_period(if called > 0 { LOOK_EVERY } else { period::IDLE }).await;
+        consensus.next_period(if unlogged_count > 0 { LOOK_EVERY } else { period::IDLE }).await;
         let now = consensus.clock().monotonic();
         let settings = consensus.tables().settings();
         let per_second = f64::from(settings.failback_per_second);
 
-        // What was not used is not saved up for more than a second.
-        budget = (budget + per_second * now.saturating_sub(last).as_secs_f64()).min(per_second);
-        last = now;
+        // Refill the budget of moves. It holds at most one second's worth.
+        budget =
+            (budget + per_second * now.saturating_sub(last_refill).as_secs_f64()).min(per_second);
+        last_refill = now;
+
         if consensus.is_draining() || !consensus.quorum().fresh {
             continue;
         }
 
-        let after = Duration::from_secs(settings.failback_seconds);
+        let min_age = Duration::from_secs(settings.failback_seconds);
 
-        // The others are many, and a copy of them all each time is what a master of a large fleet
-        // does not have to spare.
+        // Copy only the standbys that are due. Copying all of them on every check would be too
+        // expensive for a large fleet.
         let standbys = sessions
             .roster()
-            .standbys(|standby| standby.preferred && now.saturating_sub(standby.since) >= after);
-        asked.retain(|_, at| now.saturating_sub(*at) < standby::ASK_AGAIN);
+            .standbys(|standby| standby.preferred && now.saturating_sub(standby.since) >= min_age);
+        requested_at.retain(|_, at| now.saturating_sub(*at) < standby::ASK_AGAIN);
 
-        // Whole minions: the rest is for the next look.
-        let due = standby::homecoming(&standbys, &asked, after, budget as usize, now);
+        // Use the whole part of the budget. The fraction carries over to the next check.
+        let due = standby::homecoming(&standbys, &requested_at, min_age, budget as usize, now);
         for (key, standby) in standbys.iter().filter(|(key, _)| due.contains(key)) {
             let to = Some(consensus.id());
             let reason = MoveReason::Failback;
@@ -211,16 +236,16 @@ async fn call_home(consensus: &Consensus, sessions: &Sessions) {
                 reason,
                 within_ms: HOME_WITHIN_MS,
             }));
-            asked.insert(*key, now);
+            requested_at.insert(*key, now);
             budget -= 1.0;
         }
 
-        // One line for a fleet that comes home, not one for each look.
-        called += due.len();
+        // Log once at the end of a wave of failbacks, rather than on every check.
+        unlogged_count += due.len();
 
-        if due.is_empty() && called > 0 {
+        if due.is_empty() && unlogged_count > 0 {
             tracing::info!(
-                minions = std::mem::take(&mut called),
+                minions = std::mem::take(&mut unlogged_count),
                 "asked minions to fail back to this master"
             );
         }
@@ -251,6 +276,7 @@ mod tests {
         assert_eq!(peers.handle_look(&all, &all, true, at(1)), []);
         assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(2)), [Step::Ask(A)]);
 
+        // A answers the extra probe, so another missed probe only makes it suspected again.
         peers.handle_asked(A, true);
         assert_eq!(
             peers.handle_look(&all, &set(&[B]), true, at(3)),
@@ -258,6 +284,7 @@ mod tests {
             "it answered, and is silent again"
         );
 
+        // A misses the extra probe. Its minions are notified, and again after five seconds.
         peers.handle_asked(A, false);
         assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(4)), [Step::Tell(A)]);
         assert_eq!(peers.handle_look(&all, &set(&[B]), true, at(5)), []);

@@ -1,9 +1,9 @@
-//! The queue of minions that want to attach, as the sessions share it: [`Slots`], whose rate
-//! follows from the [`Pace`].
+//! The queue of minions that wait to attach. It combines [`Slots`], which defers minions, with
+//! [`AttachRateEstimator`], which determines the rate.
 //!
-//! One task looks periodically whether the runtime of the sessions keeps up, and sets the rate. At
-//! the start a few handshakes are tried against ourselves, so that the first storm after a restart
-//! meets a measured rate.
+//! A task periodically checks whether the sessions' runtime keeps up, and adjusts the rate. At
+//! start-up the master performs a few handshakes with itself, so that the first mass reconnect
+//! after a restart already meets a measured rate.
 
 use super::pace::Pace;
 use super::slots::{SlotCounts, Slots, Verdict};
@@ -23,30 +23,32 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// How often the rate follows what was measured.
+/// The interval at which the attach rate is adjusted to the measured load.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Handshakes that are tried at the start: the first of them find nothing in the caches. A few
-/// milliseconds.
+/// The number of trial handshakes at start-up. Several are needed because the first ones run with
+/// cold caches. Together they take a few milliseconds.
 const TRIES: usize = 6;
 
-/// What the queue is like, for metrics and for the keepalive.
+/// The current rate and statistics of the attach queue, for metrics and keepalives.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct QueueState {
-    /// How many a second may attach.
+    /// The number of minions that may attach per second.
     pub rate: f64,
-    /// How many may attach at once.
+    /// The number of minions that may attach in one burst.
     pub burst: f64,
-    /// What a handshake's cryptography takes on average.
+    /// The estimated time of one handshake's cryptography, which is the shortest recent
+    /// measurement.
     pub cost: Duration,
-    /// Slots that are given and not yet taken.
+    /// The number of deferred minions that have a time slot and have not returned yet.
     pub waiting: usize,
-    /// What happened so far.
+    /// The queue's counters since the start.
     pub counts: SlotCounts,
 }
 
 impl QueueState {
-    /// How many minions this master could take on, for the others to know.
+    /// Returns the rate and burst at which this master can accept minions, in the form that is
+    /// reported to the other masters.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -57,7 +59,8 @@ impl QueueState {
     }
 }
 
-/// The queue.
+/// The queue that limits the rate at which minions attach. A minion that exceeds the rate is given
+/// a time slot at which to return.
 pub struct Queue {
     io: Io,
     rejections: Arc<RejectionLog>,
@@ -71,7 +74,7 @@ struct State {
 }
 
 impl Queue {
-    /// Tries what a handshake costs, and opens.
+    /// Creates the queue, with an initial rate that is measured by a few trial handshakes.
     pub fn open(io: &Io, credentials: &MasterCredentials, rejections: Arc<RejectionLog>) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let pace = Pace::new(try_handshakes(io, credentials), cores);
@@ -80,8 +83,9 @@ impl Queue {
         Self { io: io.clone(), rejections, state: Mutex::new(State { slots, pace, burst }) }
     }
 
-    /// A peer from `source` has begun a handshake. `Some` is the slot that it is sent instead of
-    /// the handshake's reply.
+    /// Decides whether a peer from the address `source` may continue its handshake. `ticket`
+    /// identifies a slot that it was given earlier. Returns `None` if it may, or else the slot to
+    /// send to it instead of the handshake's reply.
     pub(crate) fn arrive(&self, source: &str, ticket: Option<Ticket>) -> Option<Slot> {
         let secret = draw(self.io.entropy.as_ref());
         let now = self.io.clock.monotonic();
@@ -95,17 +99,19 @@ impl Queue {
         }
     }
 
-    /// A handshake with `source` is over: if it brought a session, how long it kept this side busy,
-    /// and how long the other one took to answer, if that is a minion whose key is accepted.
-    pub(crate) fn handle_over(&self, source: &str, took: Option<(Duration, Option<Duration>)>) {
+    /// Records the end of a handshake with the address `source`.
+    ///
+    /// `timings` is `None` if the handshake failed. Otherwise it holds this master's processing
+    /// time and, if the minion's key is accepted, the minion's response time.
+    pub(crate) fn handle_over(&self, source: &str, timings: Option<(Duration, Option<Duration>)>) {
         let mut state = self.state.lock();
-        state.slots.handle_over(source, took.is_some());
-        if let Some((worked, waited)) = took {
-            state.pace.handle_worked(worked, waited);
+        state.slots.handle_over(source, timings.is_some());
+        if let Some((cost, response_time)) = timings {
+            state.pace.handle_worked(cost, response_time);
         }
     }
 
-    /// What it is like now.
+    /// Returns the queue's current rate and statistics.
     pub fn read(&self) -> QueueState {
         let state = self.state.lock();
         let rate = state.slots.rate();
@@ -120,8 +126,10 @@ impl Queue {
         }
     }
 
-    /// Follows what is measured and what is allowed, until `cancel`. Runs where the sessions run,
-    /// whose lateness it measures. The other masters hear of it over `presence`.
+    /// Periodically adjusts the attach rate to the load and to the setting `attach_per_second`, and
+    /// reports it to the other masters through `presence`. Runs until `cancel` is triggered.
+    ///
+    /// This must run on the sessions' runtime, because it measures that runtime's lateness.
     pub(crate) async fn keep_pace(
         self: Arc<Self>,
         replica: Arc<dyn Replica>,
@@ -135,49 +143,59 @@ impl Queue {
             } else {
                 LOOK_EVERY
             };
+
+            // Sleep, and take any extra delay as a measure of the runtime's load.
             let before = self.io.clock.monotonic();
             tokio::select! {
                 () = cancel.cancelled() => return,
                 () = tokio::time::sleep(pause) => {}
             }
+
             let now = self.io.clock.monotonic();
-            let highest = replica.tables().settings().attach_per_second;
-            self.look(now, now.saturating_sub(before + pause), highest);
+            let limit = replica.tables().settings().attach_per_second;
+            self.look(now, now.saturating_sub(before + pause), limit);
             presence.set_room(self.read().room());
         }
     }
 
-    fn look(&self, now: Duration, late: Duration, highest: u32) {
+    /// Recomputes the attach rate after a timer fired `late`. `limit` is the operator's maximum
+    /// rate, or 0 for none.
+    fn look(&self, now: Duration, late: Duration, limit: u32) {
         let mut state = self.state.lock();
         state.pace.handle_lateness(late);
-        let (rate, burst) = state.pace.rate(highest);
+        let (rate, burst) = state.pace.rate(limit);
         state.burst = burst;
         state.slots.set_rate(rate, burst, now);
         state.slots.poll(now);
     }
 }
 
-/// What this side's part of a handshake takes here: the shortest of a few, because what disturbs
-/// one of them makes it longer.
+/// Measures the master's share of a handshake by performing a few with a made-up minion. Returns
+/// the shortest time, because any disturbance only makes a handshake slower.
 fn try_handshakes(io: &Io, credentials: &MasterCredentials) -> Duration {
     let minion = Identity::from_seed(draw(io.entropy.as_ref()));
     let entropy = io.entropy.as_ref();
     let Ok(id) = MinionId::new("this-master-itself") else { return Duration::ZERO };
     let expectation =
         Expectation { ca: credentials.ca.fingerprint(), cluster: None, generation_min: 0 };
+
+    // Time only the master's two steps: handling the hello and checking the proof.
     let attempt = || {
         let mut initiator =
             Initiator::new(minion.clone(), id.clone(), expectation.clone(), entropy);
         let hello = initiator.hello().ok()?;
-        let began = io.clock.monotonic();
+        let hello_started = io.clock.monotonic();
         let MasterCredentials { identity, certificate, ca } = credentials.clone();
         let mut responder = Responder::new(identity, certificate, ca, entropy);
         let answer = responder.handle_hello(&hello).ok()?;
-        let answered = io.clock.monotonic();
+        let hello_finished = io.clock.monotonic();
         let (proof, _) = initiator.handle_answer(&answer).ok()?;
-        let went_on = io.clock.monotonic();
+        let proof_started = io.clock.monotonic();
         responder.handle_proof(&proof).ok()?;
-        Some(answered.saturating_sub(began) + io.clock.monotonic().saturating_sub(went_on))
+        Some(
+            hello_finished.saturating_sub(hello_started)
+                + io.clock.monotonic().saturating_sub(proof_started),
+        )
     };
 
     (0..TRIES).filter_map(|_| attempt()).min().unwrap_or_default()

@@ -1,14 +1,14 @@
-//! The sessions of this master, by public key.
+//! The table of this master's minion sessions, and each session's send queue.
 //!
-//! Sessions are known by the key that their handshake proved, not by the id it claims: a stranger
-//! who claims a minion's id never meets that minion's session.
+//! Sessions are indexed by the public key that their handshake proved, not by the id that they
+//! claim. An impostor that claims a minion's id therefore never affects that minion's session.
 //!
-//! **Invariants.** At most one session a key: a second one ends the first. A capability and a place
-//! among the accepted are given together and taken together. A session that has been ended is sent
-//! nothing but its farewell, so that a minion that was revoked never receives the fan-out key that
-//! follows: *end, then rekey* is the order in which publishing calls.
+//! Each key has at most one session, and a new one ends the previous one. A session gains and loses
+//! its fan-out access together with its status as accepted. An ended session is sent only its final
+//! messages. Publishing ends a revoked session before it replaces the fan-out key, so a revoked
+//! minion never receives the new key.
 //!
-//! One lock, held for the length of one decision and never across an await.
+//! A single lock protects the table. It is held for one operation, and never across an await.
 
 use crate::sessions::outbound::Outbound;
 use crate::sessions::standby::Standby;
@@ -27,38 +27,39 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 
-/// Most messages that wait for one minion. A minion that drains nothing is ended long before the
-/// memory is felt: messages are shared between sessions.
+/// The maximum number of messages that are queued for one minion. Messages are shared between
+/// sessions, so a minion that stops reading is disconnected long before it uses much memory.
 pub const QUEUE_MAX: usize = 512;
 
-/// Most bytes that wait for one minion, counted as if they were its alone: a few of the largest
-/// messages. It bounds what replies of many kinds make a master keep for minions that ask and do
-/// not read.
+/// The maximum number of bytes that are queued for one minion, counting shared messages in full. It
+/// fits a few of the largest messages, and bounds the memory for minions that send requests but do
+/// not read the replies.
 pub const QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Places in a queue that offers leave to everything else, so that a burst of jobs never ends a
-/// session.
+/// The number of slots in a send queue that job offers may not use, so that a burst of jobs never
+/// fills the queue and ends the session.
 const QUEUE_RESERVE: usize = QUEUE_MAX / 4;
 
-/// How long it is remembered when a seat was given: far longer than a minion takes to subscribe.
+/// The time for which a minion's admission counts as recent and is remembered. It is far longer
+/// than a minion needs to subscribe to the fan-out.
 pub const RECENT_MAX: Duration = Duration::from_secs(60);
 
-/// Names one session of this boot.
+/// The id of a session, which is unique within one run of this master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionId(pub u64);
 
-/// A message that waits, with the bytes that it counts for and a permit that is released when it
-/// leaves the queue.
+/// A queued message, with its size in bytes and an optional permit that is released when it leaves
+/// the queue.
 type Waiting = (Outbound, usize, Option<OwnedSemaphorePermit>);
 
-/// The end of a send queue that a session's writer drains.
+/// The receiving end of a session's send queue, which the session's writer drains.
 pub struct QueueReceiver {
     queue: mpsc::Receiver<Waiting>,
     bytes: Arc<AtomicUsize>,
 }
 
 impl QueueReceiver {
-    /// The next message; `None` once all senders are gone. Cancel safe.
+    /// Returns the next queued message, or `None` once all senders are gone. This is cancel safe.
     pub async fn recv(&mut self) -> Option<Outbound> {
         let (outbound, bytes, _permit) = self.queue.recv().await?;
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -66,41 +67,52 @@ impl QueueReceiver {
     }
 }
 
-/// How others reach a session's task. Cheap to clone and small to keep: many hold one of every
-/// minion.
+/// A handle for sending messages to one minion's session, or for ending it. It is small and cheap
+/// to clone, because several components hold one per minion.
 #[derive(Clone)]
 pub struct SendQueue(Arc<QueueStatus>);
 
 struct QueueStatus {
     queue: mpsc::Sender<Waiting>,
-    /// Bytes that wait.
+    /// The total size of the queued messages in bytes.
     bytes: Arc<AtomicUsize>,
-    /// The minion was sent away because it did not read.
+    /// Whether the session was ended because the minion did not read its messages.
     overflowed: AtomicBool,
     recheck: Notify,
     ended: CancellationToken,
+    /// The messages to send before the session closes.
     farewell: OnceLock<Vec<ToMinion>>,
 }
 
 impl SendQueue {
-    /// A send queue and the end that the session's writer drains. `ended` is cancelled when the
-    /// session is to end.
+    /// Creates a send queue, and the receiver that the session's writer drains. `ended` is
+    /// cancelled when the session must end.
     pub fn new(ended: CancellationToken) -> (Self, QueueReceiver) {
-        let (queue, drain) = mpsc::channel(QUEUE_MAX);
+        let (queue, receiver) = mpsc::channel(QUEUE_MAX);
         let bytes: Arc<AtomicUsize> = Arc::default();
-        let drain = QueueReceiver { queue: drain, bytes: Arc::clone(&bytes) };
+        let receiver = QueueReceiver { queue: receiver, bytes: Arc::clone(&bytes) };
         let overflowed = AtomicBool::new(false);
         let recheck = Notify::new();
-        let farewell = OnceLock::new();
-        (Self(Arc::new(QueueStatus { queue, bytes, overflowed, recheck, ended, farewell })), drain)
+        let final_messages = OnceLock::new();
+        (
+            Self(Arc::new(QueueStatus {
+                queue,
+                bytes,
+                overflowed,
+                recheck,
+                ended,
+                farewell: final_messages,
+            })),
+            receiver,
+        )
     }
 
-    /// Told when the minion's standing may have changed: look again.
+    /// Returns the signal that makes the session read its key's status again.
     pub fn recheck(&self) -> &Notify {
         &self.0.recheck
     }
 
-    /// Queues a message that must arrive; a full queue ends the session.
+    /// Queues a message that must not be dropped. If the queue is full, ends the session instead.
     pub fn push(&self, message: Arc<ToMinion>) {
         self.push_holding(message, None);
     }
@@ -120,19 +132,21 @@ impl SendQueue {
         }
     }
 
-    /// Queues an offer if there is room; says whether there was. One that is lost is offered again
-    /// by the sweep. What remains of its time is as of `now`, monotonic.
+    /// Queues a message that may be dropped, such as a job offer, and returns whether there was
+    /// space. A dropped offer is repeated by the periodic sweep. `now` is the monotonic time from
+    /// which the offer's remaining time counts.
     pub fn offer(&self, offer: Arc<ToMinion>, now: Duration) -> bool {
-        let room = self.0.queue.capacity() > QUEUE_RESERVE && !self.0.ended.is_cancelled();
-        room && self.queue(
-            Outbound { message: offer, since: Some(now) },
-            QUEUE_BYTES_MAX / 4 * 3,
-            None,
-        )
+        let has_space = self.0.queue.capacity() > QUEUE_RESERVE && !self.0.ended.is_cancelled();
+        has_space
+            && self.queue(
+                Outbound { message: offer, since: Some(now) },
+                QUEUE_BYTES_MAX / 4 * 3,
+                None,
+            )
     }
 
-    /// Queues a message, unless the places are taken or more than `bytes_max` would wait. A message
-    /// that nothing waits in front of always fits.
+    /// Queues a message and returns `true`, unless the queue is full or would exceed `bytes_max`. A
+    /// message of any size fits into an empty queue.
     fn queue(
         &self,
         outbound: Outbound,
@@ -149,111 +163,120 @@ impl SendQueue {
         queued
     }
 
-    /// The minion does not read what it is sent.
+    /// Records that the minion does not read the messages that are sent to it.
     pub fn note_unread(&self) {
         self.0.overflowed.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the minion was found not to read.
+    /// Returns whether the minion was found not to read its messages.
     pub fn is_unread(&self) -> bool {
         self.0.overflowed.load(Ordering::Relaxed)
     }
 
-    /// Ends the session with these last words. The first to end it chooses them.
-    pub fn end(&self, last: Vec<ToMinion>) {
-        let _ = self.0.farewell.set(last);
+    /// Ends the session, which sends `final_messages` before it closes. If this is called more than
+    /// once, the messages of the first call are used.
+    pub fn end(&self, final_messages: Vec<ToMinion>) {
+        let _ = self.0.farewell.set(final_messages);
         self.0.ended.cancel();
     }
 
-    /// Whether the session is to end.
+    /// Returns whether the session has been told to end.
     pub fn is_ended(&self) -> bool {
         self.0.ended.is_cancelled()
     }
 
-    /// Waits until the session is to end.
+    /// Waits until the session is told to end.
     pub async fn ended(&self) {
         self.0.ended.cancelled().await;
     }
 
-    /// The messages to send before the session closes, if any were set.
+    /// Returns the messages to send before the session closes. The list is empty if none were set.
     pub fn last_words(&self) -> &[ToMinion] {
         self.0.farewell.get().map_or(&[], Vec::as_slice)
     }
 }
 
-/// What an accepted minion's session holds.
+/// The privileges and timestamps of a session that was admitted with an accepted key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seat {
-    /// The minion's number.
+    /// The minion's ordinal.
     pub ordinal: Ordinal,
-    /// Admits its holder to the fan-out.
+    /// The credential with which the minion subscribes to the fan-out.
     pub capability: Capability,
-    /// When it was given, monotonic: for a moment the minion cannot have subscribed yet.
+    /// The monotonic time of the admission. The minion needs a moment after it to subscribe.
     pub given: Duration,
-    /// When the truth first heard of this incarnation: jobs opened before are not for it.
+    /// The cluster time at which the minion's current incarnation was first recorded. Jobs that
+    /// were opened earlier are not offered to it.
     pub enrolled: LogicalTime,
 }
 
-/// One session.
+/// The roster's record of one minion session.
 #[derive(Clone)]
 pub struct Session {
-    /// Its name.
+    /// The session's id.
     pub id: SessionId,
-    /// Whom the key claims to be.
+    /// The minion id that the peer claims.
     pub minion: MinionId,
-    /// The key that the handshake proved.
+    /// The public key that the handshake proved.
     pub public_key: PublicKey,
-    /// The minion's program version.
+    /// The version of the minion's agent.
     pub version: String,
-    /// What its agent says of itself.
+    /// The status that the minion's agent last reported.
     pub agent: AgentReport,
-    /// What it waits for, if it does.
+    /// The standby details, if this is a standby session whose minion uses another master.
     pub standby: Option<Standby>,
-    /// Since when, in the truth's time.
+    /// The cluster time at which the session started.
     pub since: LogicalTime,
-    /// What it holds if it is accepted.
+    /// The session's privileges, once it is admitted with an accepted key.
     pub seat: Option<Seat>,
-    /// Whether presence shows a seat for this key: its own, or one that it took over.
+    /// Whether presence lists the minion as attached here. A session can inherit this from the one
+    /// that it replaced.
     pub shown: bool,
-    /// The way to its task.
+    /// The handle for sending messages to the session, or for ending it.
     pub send_queue: SendQueue,
 }
 
 #[derive(Default)]
 struct SessionTable {
     by_key: BTreeMap<PublicKey, Session>,
+    /// The keys of the admitted sessions, by their minion's ordinal.
     accepted: BTreeMap<u32, PublicKey>,
+    /// The ordinals of all admitted minions.
     ordinals: RoaringBitmap,
-    /// Those of `ordinals` whose minions cannot reach the fan-out.
+    /// The ordinals of the admitted minions that cannot reach the fan-out.
     without_fanout: RoaringBitmap,
-    /// When seats were given lately, and to which number; some have left by now.
+    /// The time and the ordinal of each recent admission, oldest first. Some of these minions may
+    /// have left.
     recent: VecDeque<(Duration, u32)>,
-    /// Those that wait.
+    /// The keys of the standby sessions.
     standbys: BTreeSet<PublicKey>,
 }
 
-/// How many sessions there are.
+/// The numbers of sessions on this master.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// All sessions.
+    /// The total number of sessions.
     pub attached: u64,
-    /// Those of accepted minions.
+    /// The number of admitted sessions of accepted minions.
     pub accepted: u64,
-    /// Those that wait: their minions work through another master.
+    /// The number of standby sessions, whose minions use another master.
     pub standby: u64,
 }
 
-/// All sessions of this master. Cheap to clone.
+/// The table of all minion sessions on this master, by public key. It is cheap to clone.
 #[derive(Clone, Default)]
 pub struct Roster {
     table: Arc<Mutex<SessionTable>>,
 }
 
 impl Roster {
-    /// A new session. One that the same key had is ended with a word to stay away for
-    /// `retry_after_ms`, and returned with what it still holds. Its place in presence goes over to
-    /// the new one, so that a minion that attaches anew is never away; not to one that waits, whose
-    /// minion is elsewhere.
+    /// Adds a session. If its key already has one, ends that session, tells its minion to wait
+    /// `retry_after_ms` before retrying, and returns it so that the caller can release what it
+    /// holds.
+    ///
+    /// The new session inherits the old one's entry in presence, so that a reconnecting minion
+    /// never appears offline. A standby session does not inherit it, because its minion uses
+    /// another master.
     pub fn insert(&self, mut session: Session, retry_after_ms: u64) -> Option<Session> {
         let mut table = self.table.lock();
         let mut replaced = table.take(&session.public_key);
@@ -262,11 +285,14 @@ impl Roster {
                 session.shown = std::mem::take(&mut old.shown);
             }
 
+            // The old agent learns of the new one first, so that cloned machines are detected.
+            let mut messages = Vec::new();
+            if old.agent.is_unaware_of(&session.agent) {
+                messages.push(ToMinion::OtherAgent { number: session.agent.number });
+            }
             let reason = format!("{} attached again: the newer session stays", old.minion);
-            let other = ToMinion::OtherAgent { number: session.agent.number };
-            let other = old.agent.is_unaware_of(&session.agent).then_some(other);
-            old.send_queue
-                .end(other.into_iter().chain([ToMinion::Bye { reason, retry_after_ms }]).collect());
+            messages.push(ToMinion::Bye { reason, retry_after_ms });
+            old.send_queue.end(messages);
         }
 
         if session.standby.is_some() {
@@ -277,8 +303,8 @@ impl Roster {
         replaced
     }
 
-    /// The session is accepted from now on; false if it is no longer the one of its key, or has
-    /// been ended.
+    /// Admits the session `id` of `key` as that of an accepted minion, with the privileges in
+    /// `seat`. Returns `false` if the session has been replaced or ended.
     pub fn accept(&self, key: &PublicKey, id: SessionId, seat: Seat) -> bool {
         let mut table = self.table.lock();
         let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else {
@@ -301,8 +327,8 @@ impl Roster {
         true
     }
 
-    /// What the session waits for from now on, if it is still the one of its key. Since when it
-    /// does stays as it was.
+    /// Sets or clears the standby details of the session `id` of `key`, unless the session has been
+    /// replaced. A session that is already a standby keeps its original start time.
     pub fn set_standby(&self, key: &PublicKey, id: SessionId, standby: Option<Standby>) {
         let mut table = self.table.lock();
         let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else {
@@ -310,18 +336,18 @@ impl Roster {
         };
 
         let since = session.standby.as_ref().map(|before| before.since);
-        let waits = standby.is_some();
+        let is_standby = standby.is_some();
         session.standby =
             standby.map(|standby| Standby { since: since.unwrap_or(standby.since), ..standby });
-        if waits {
+        if is_standby {
             table.standbys.insert(*key);
         } else {
             table.standbys.remove(key);
         }
     }
 
-    /// What the session's agent says of itself from now on, if the session is still the one of its
-    /// key.
+    /// Stores the agent's status for the session `id` of `key`, unless the session has been
+    /// replaced. Also updates whether the minion can reach the fan-out.
     pub fn set_agent(&self, key: &PublicKey, id: SessionId, agent: AgentReport) {
         let mut table = self.table.lock();
         let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else {
@@ -339,24 +365,25 @@ impl Roster {
         }
     }
 
-    /// Returns the numbers of the accepted minions that cannot reach the fan-out and need
-    /// everything through their sessions.
+    /// Returns the ordinals of the admitted minions that cannot reach the fan-out, and so need
+    /// every message through their sessions.
     pub fn without_fanout(&self) -> RoaringBitmap {
         self.table.lock().without_fanout.clone()
     }
 
-    /// The sessions that wait, and are `wanted`.
-    pub fn standbys(&self, wanted: impl Fn(&Standby) -> bool) -> Vec<(PublicKey, Standby)> {
+    /// Returns the standby sessions that satisfy `predicate`, with their keys.
+    pub fn standbys(&self, predicate: impl Fn(&Standby) -> bool) -> Vec<(PublicKey, Standby)> {
         let table = self.table.lock();
         let session = |key: &PublicKey| {
             let standby =
-                table.by_key.get(key)?.standby.as_ref().filter(|standby| wanted(standby))?;
+                table.by_key.get(key)?.standby.as_ref().filter(|standby| predicate(standby))?;
             Some((*key, standby.clone()))
         };
         table.standbys.iter().filter_map(session).collect()
     }
 
-    /// Ends up to `count` sessions that wait, those of minions that work through `spared` last.
+    /// Ends up to `count` standby sessions, and tells their minions to wait `retry_after_ms` before
+    /// retrying. Sessions whose primary master is `spared` are chosen last.
     pub fn dismiss_standbys(&self, count: u64, spared: Option<MasterId>, retry_after_ms: u64) {
         let count = cast::saturating::<usize>(count);
         if count == 0 {
@@ -367,51 +394,56 @@ impl Roster {
         standbys.sort_by_key(|(_, standby)| Some(standby.primary) == spared);
 
         for (key, standby) in standbys.into_iter().take(count) {
-            // Taken out at once, so that the next one that comes does not count it again.
+            // Remove the session from the count now, so that the next arrival does not see it as
+            // excess again.
             self.table.lock().standbys.remove(&key);
             let reason = "its place is needed for minions that work through this master".into();
             standby.send_queue.end(vec![ToMinion::Bye { reason, retry_after_ms }]);
         }
     }
 
-    /// The session is over; `None` if it is no longer the one of its key.
+    /// Removes and returns the finished session `id` of `key`. Returns `None` if it has already
+    /// been replaced or removed.
     pub fn remove(&self, key: &PublicKey, id: SessionId) -> Option<Session> {
         let mut table = self.table.lock();
         table.by_key.get(key).filter(|session| session.id == id)?;
         table.take(key)
     }
 
-    /// Ends the session of `key` with these last words and forgets it at once.
-    pub fn evict(&self, key: &PublicKey, last: Vec<ToMinion>) -> Option<Session> {
+    /// Ends the session of `key` with `final_messages`, removes it at once and returns it. Returns
+    /// `None` if the key has no session.
+    pub fn evict(&self, key: &PublicKey, final_messages: Vec<ToMinion>) -> Option<Session> {
         let session = self.table.lock().take(key)?;
-        session.send_queue.end(last);
+        session.send_queue.end(final_messages);
         Some(session)
     }
 
-    /// The session of `key`.
+    /// Returns the session of `key`, if there is one.
     pub fn get(&self, key: &PublicKey) -> Option<Session> {
         self.table.lock().by_key.get(key).cloned()
     }
 
-    /// The numbers of the accepted minions attached here.
+    /// Returns the ordinals of the accepted minions that are attached to this master.
     pub fn ordinals(&self) -> RoaringBitmap {
         self.table.lock().ordinals.clone()
     }
 
-    /// How many of `targets` have an accepted session here.
+    /// Returns how many of the minions in `targets` have an admitted session on this master.
     pub fn count_of(&self, targets: &RoaringBitmap) -> u64 {
         self.table.lock().ordinals.intersection_len(targets)
     }
 
-    /// The numbers of minions whose seat was given at `since` or later, by the monotonic clock; at
-    /// most [`RECENT_MAX`] back. Some of them may have left.
+    /// Returns the ordinals of the minions that were admitted at or after the monotonic time
+    /// `since`, going back at most [`RECENT_MAX`]. Some of them may have left. Earlier admissions
+    /// are forgotten.
     pub fn seated_since(&self, since: Duration) -> RoaringBitmap {
         let mut table = self.table.lock();
         table.forget_seats(since);
         table.recent.iter().map(|(_, ordinal)| *ordinal).collect()
     }
 
-    /// The accepted sessions among `targets`, with their seats.
+    /// Returns the privileges and the send queue of each admitted session whose minion is in
+    /// `targets`.
     pub fn targeted(&self, targets: &RoaringBitmap) -> Vec<(Seat, SendQueue)> {
         let table = self.table.lock();
         let both = targets & &table.ordinals;
@@ -422,30 +454,31 @@ impl Roster {
             .collect()
     }
 
-    /// The accepted session of the minion with this number.
+    /// Returns the admitted session of the minion with this ordinal, if it is attached to this
+    /// master.
     pub fn seated(&self, ordinal: Ordinal) -> Option<Session> {
         let table = self.table.lock();
         table.by_key.get(table.accepted.get(&ordinal.0)?).cloned()
     }
 
-    /// The send queues of all accepted sessions.
+    /// Returns the send queues of all admitted sessions of accepted minions.
     pub fn accepted(&self) -> Vec<SendQueue> {
         let table = self.table.lock();
         let sessions = table.accepted.values().filter_map(|key| table.by_key.get(key));
         sessions.map(|session| session.send_queue.clone()).collect()
     }
 
-    /// The send queues of all sessions.
+    /// Returns the send queues of all sessions, including standby sessions and unaccepted minions.
     pub fn everyone(&self) -> Vec<SendQueue> {
         self.table.lock().by_key.values().map(|session| session.send_queue.clone()).collect()
     }
 
-    /// All sessions, by key.
+    /// Returns all sessions, ordered by public key.
     pub fn list(&self) -> Vec<Session> {
         self.table.lock().by_key.values().cloned().collect()
     }
 
-    /// How many there are.
+    /// Returns the numbers of all, accepted and standby sessions.
     pub fn counts(&self) -> Counts {
         let table = self.table.lock();
         let count = |len: usize| cast::saturating::<u64>(len);
@@ -456,10 +489,12 @@ impl Roster {
 }
 
 impl SessionTable {
+    /// Forgets the admissions that happened before the monotonic time `before`.
     fn forget_seats(&mut self, before: Duration) {
         while self.recent.pop_front_if(|(given, _)| *given < before).is_some() {}
     }
 
+    /// Removes the session of `key` from the table and from all indexes, and returns it.
     fn take(&mut self, key: &PublicKey) -> Option<Session> {
         let session = self.by_key.remove(key)?;
         self.standbys.remove(key);
@@ -483,7 +518,7 @@ mod tests {
     use saltern_wire::session::Answer;
 
     fn session(key: u8, id: u64) -> (Session, QueueReceiver) {
-        let (send_queue, drain) = SendQueue::new(CancellationToken::new());
+        let (send_queue, receiver) = SendQueue::new(CancellationToken::new());
         let session = Session {
             id: SessionId(id),
             minion: MinionId::new("web-1").expect("an id"),
@@ -496,7 +531,7 @@ mod tests {
             shown: false,
             send_queue,
         };
-        (session, drain)
+        (session, receiver)
     }
 
     fn seat(ordinal: u32) -> Seat {
@@ -563,7 +598,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_waits_is_bounded_in_bytes_and_what_was_read_makes_room() {
-        let large = |bytes: usize| {
+        let reply_of_size = |bytes: usize| {
             let stamp = MineStamp { incarnation: 1, counter: 1 };
             let minion = MinionId::new("web-1").expect("an id");
             let function = "f".into();
@@ -579,21 +614,28 @@ mod tests {
             Arc::new(ToMinion::Reply { sequence: 1, revision: LogIndex(1), result })
         };
 
-        let (session, mut drain) = session(1, 1);
-        session.send_queue.push(large(QUEUE_BYTES_MAX));
+        // An empty queue takes a message of any size, but then has no space for an offer.
+        let (session, mut receiver) = session(1, 1);
+        session.send_queue.push(reply_of_size(QUEUE_BYTES_MAX));
         assert!(!session.send_queue.is_ended(), "one that nothing waits in front of always fits");
-        assert!(!session.send_queue.offer(large(1), Duration::ZERO), "an offer waits for room");
+        assert!(
+            !session.send_queue.offer(reply_of_size(1), Duration::ZERO),
+            "an offer waits for room"
+        );
 
-        drain.recv().await.expect("the large one");
+        // Reading frees the space, and three quarters of the limit fit.
+        receiver.recv().await.expect("the large one");
         for _ in 0..3 {
-            session.send_queue.push(large(QUEUE_BYTES_MAX / 4));
+            session.send_queue.push(reply_of_size(QUEUE_BYTES_MAX / 4));
         }
 
         assert!(!session.send_queue.is_ended() && !session.send_queue.is_unread());
-        session.send_queue.push(large(QUEUE_BYTES_MAX / 2));
+
+        // Exceeding the limit ends the session. Draining the queue returns its size to zero.
+        session.send_queue.push(reply_of_size(QUEUE_BYTES_MAX / 2));
         assert!(session.send_queue.is_ended() && session.send_queue.is_unread());
         for _ in 0..3 {
-            drain.recv().await.expect("what was queued");
+            receiver.recv().await.expect("what was queued");
         }
 
         assert_eq!(session.send_queue.0.bytes.load(Ordering::Relaxed), 0);
@@ -602,10 +644,10 @@ mod tests {
     #[test]
     fn who_was_seated_lately_is_known_for_as_long_as_it_may_not_have_subscribed() {
         let roster = Roster::default();
-        let mut drains = Vec::new();
+        let mut receivers = Vec::new();
         for number in 1..=90_u8 {
-            let (session, drain) = session(number, number.into());
-            drains.push(drain);
+            let (session, receiver) = session(number, number.into());
+            receivers.push(receiver);
             roster.insert(session, 0);
             let given = Duration::from_secs(number.into());
             assert!(roster.accept(

@@ -1,17 +1,22 @@
-//! One session: a reader that decides, and a writer that drains a bounded queue. Both in one task,
-//! both ended together.
+//! The task that serves one minion's session.
 //!
-//! ```text
-//!   look ─▶ unknown ─▶ submit the key ─▶ look
-//!        ─▶ pending ─▶ (only pings) … recheck ─▶ look
-//!        ─▶ accepted ─▶ settle the incarnation ─▶ seat ─▶ look again ─▶ grant ─▶ open jobs
-//!        ─▶ rejected, denied, deleted ─▶ last words
-//! ```
+//! A session has two halves, which run in the same task and end together. The reader handles the
+//! minion's messages and makes all decisions. The writer sends the messages of a bounded queue.
 //!
-//! **Invariants.** Only the reader decides the key status, from the truth, whenever it is told to
-//! check again. It checks a second time between seating and the grant: a revocation in between is
-//! either seen by that check or finds the session in the roster. A minion that is not accepted gets
-//! answers to pings and nothing else.
+//! The status of the minion's key decides what happens next:
+//! - An unknown key is submitted to the log and then checked again.
+//! - A minion with a pending key may only ping and try to enrol, until a recheck finds the key
+//!   accepted.
+//! - A minion with an accepted key is admitted. The master records its incarnation, marks it as
+//!   accepted in the roster (the list of this master's sessions), checks the key again, grants
+//!   access to the fan-out and offers the open jobs.
+//! - A rejected, denied or deleted key ends the session with a final message.
+//!
+//! **Invariants.** Only the reader determines the key status. It reads the status from the
+//! replicated tables whenever a recheck is requested. Admission checks the key a second time,
+//! between the update of the roster and the grant. A concurrent revocation is therefore either seen
+//! by that check or finds the session in the roster. A minion that is not accepted gets replies to
+//! its pings, but no calls are served for it.
 
 use crate::inbox::{late, settle, unreadable};
 use crate::sessions::calls::{
@@ -49,40 +54,44 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// Calls of one session under way at one time; a minion that drains its outbox needs a few.
+/// The maximum number of concurrent calls in one session. A minion that drains its outbox needs
+/// only a few.
 const CALLS_IN_FLIGHT_MAX: usize = 64;
 
-/// Longest time that a call may take, whatever the minion says it waits.
+/// The maximum duration of a call in milliseconds, even if the minion requests a later deadline.
 const CALL_DEADLINE_MS_MAX: u64 = 60_000;
 
-/// How long a session that was replaced by one of the same key stays away: two processes under one
-/// identity would otherwise evict each other without end.
+/// The time in milliseconds that a minion must wait before it reconnects, after another session
+/// with the same key has replaced its session. Without this delay, two processes with the same key
+/// would evict each other forever.
 const REPLACED_RETRY_AFTER_MS: u64 = 30_000;
 
-/// How long a stranger stays away while no more keys may be pending.
+/// The time in milliseconds that a minion with an unknown key must wait before it reconnects, if
+/// the limit on pending keys has been reached.
 const FULL_RETRY_AFTER_MS: u64 = 60_000;
 
-/// Longest time for which nothing is read from a session: less than its minion waits for a pong.
+/// The longest time for which the rate limit may pause reading from a session. It is shorter than
+/// the minion's timeout for a pong.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Pause before what a missing quorum prevented is tried again.
+/// The delay before the admission of a minion is retried after a failure, such as a missing quorum.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// The least time between two notices that a long message is still arriving. A minion waits 4 s for
 /// a sign of life.
 const RECEIVING_NOTICE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How a session begins.
+/// The details of a new session that are known when its task starts.
 pub(crate) struct Opening {
-    /// What the minion said first.
+    /// The minion's first message.
     pub(crate) attach: Attach,
-    /// The session's name.
+    /// The id that this master assigned to the session.
     pub(crate) id: SessionId,
-    /// Where the link comes from.
+    /// The minion's network address.
     pub(crate) peer: String,
 }
 
-/// Serves one minion until it leaves or `ended` is cancelled.
+/// Serves one minion's session until the minion disconnects or `ended` is cancelled.
 pub(crate) async fn run(
     shared: Arc<Shared>,
     served: ServedSession,
@@ -92,7 +101,7 @@ pub(crate) async fn run(
     let ServedSession { minion, public_key, sender, receiver, worked: _, waited: _ } = served;
     let Opening { mut attach, id, peer } = opening;
     let agent = std::mem::take(&mut attach.agent).bounded();
-    let (send_queue, drain) = SendQueue::new(ended);
+    let (send_queue, queue_receiver) = SendQueue::new(ended);
     let session = Session {
         id,
         minion: minion.clone(),
@@ -106,6 +115,8 @@ pub(crate) async fn run(
         send_queue: send_queue.clone(),
     };
 
+    // Register the session. An older session with the same key is ended, but its agent report is
+    // needed later to detect a cloned minion.
     let replaced = shared
         .roster
         .insert(session, REPLACED_RETRY_AFTER_MS)
@@ -114,8 +125,8 @@ pub(crate) async fn run(
     let role = attach.role;
     tracing::debug!(%minion, ?role, "a minion attached");
 
-    let own_entries = Semaphore::new(1);
-    let who = Who {
+    let unbatched_write_permit = Semaphore::new(1);
+    let context = Who {
         minion,
         public_key,
         id,
@@ -123,14 +134,14 @@ pub(crate) async fn run(
         attach,
         send_queue,
         shown: AtomicBool::new(false),
-        own_entries,
+        own_entries: unbatched_write_permit,
         unpaid_steps: Arc::default(),
     };
 
-    let who = Arc::new(who);
+    let context = Arc::new(context);
     let reader = Reader {
         shared: &shared,
-        who: &who,
+        who: &context,
         told: None,
         agent,
         replaced,
@@ -154,102 +165,121 @@ pub(crate) async fn run(
         notice_due: None,
     };
 
-    tokio::join!(write(&shared, sender, drain, &who.send_queue), reader.run(receiver));
-    if who.send_queue.is_unread() {
-        shared.rejections.refuse_of(Reason::SessionUnread, who.minion.as_str());
+    // Run the writer and the reader until both have finished.
+    tokio::join!(write(&shared, sender, queue_receiver, &context.send_queue), reader.run(receiver));
+    if context.send_queue.is_unread() {
+        shared.rejections.refuse_of(Reason::SessionUnread, context.minion.as_str());
     }
 
-    match shared.roster.remove(&who.public_key, id) {
+    // Unregister the session and release its resources.
+    match shared.roster.remove(&context.public_key, id) {
         Some(session) => shared.release(&session),
-        // Evicted or replaced in the middle of being seated: presence may have learned of it after
-        // it was taken out.
-        None if who.shown.load(Ordering::Relaxed)
-            && shared.roster.get(&who.public_key).is_none_or(|newer| !newer.shown) =>
+        // The session was evicted or replaced during its admission. It may have been added to
+        // presence after its removal from the roster, so detach it here, unless a newer session of
+        // the minion is in presence.
+        None if context.shown.load(Ordering::Relaxed)
+            && shared.roster.get(&context.public_key).is_none_or(|newer| !newer.shown) =>
         {
-            shared.presence.detach(&who.minion, shared.replica.now());
+            shared.presence.detach(&context.minion, shared.replica.now());
         }
         None => {}
     }
 
-    tracing::debug!(minion = %who.minion, "a minion left");
+    tracing::debug!(minion = %context.minion, "a minion left");
 }
 
-/// Who is at the other end.
+/// The identity of a connected minion, and the session state that the reader shares with the calls
+/// in flight.
 struct Who {
     minion: MinionId,
     public_key: PublicKey,
     id: SessionId,
-    /// Where it comes from.
+    /// The minion's network address.
     peer: String,
     attach: Attach,
     send_queue: SendQueue,
-    /// Allows one unbatched write (grains, mine values) at a time, so a minion with many of them
-    /// cannot take the few permits that all minions share.
+    /// A single permit for unbatched writes (grains, mine values). It keeps a minion with many such
+    /// writes from taking the few permits that all minions share.
     own_entries: Semaphore,
-    /// Steps that its targets took and that its share has not been charged for yet.
+    /// The number of steps spent on matching this minion's target expressions that have not yet
+    /// been charged to its rate limit.
     unpaid_steps: Arc<AtomicU64>,
-    /// Whether presence was told of this session.
+    /// Whether this session has been added to presence.
     shown: AtomicBool,
 }
 
-/// What a piece of work under way came to.
+/// The result of an asynchronous operation that the session's reader started.
 enum Done {
-    /// A call was answered, or its deadline passed.
+    /// A call was answered or timed out, or other work finished that needs no follow-up.
     Called,
-    /// The minion knows which master list is the newest.
+    /// The attempt to prove to the minion which master list is the newest has finished.
     Proved,
-    /// The truth was told of a clone, or could not be.
+    /// The attempt to record a cloned minion in the log has finished, successfully or not.
     ReportedClone,
-    /// The key was submitted, or could not be.
+    /// The attempt to submit the minion's unknown key to the log has finished.
     Submitted(Result<(), CallError>),
-    /// The minion has its seat and its offers, or has to wait.
+    /// The attempt to admit the accepted minion has finished. After an error, the admission is
+    /// retried.
     Seated(Result<(), CallError>),
 }
 
-/// The deciding half.
+/// The receiving half of a session, which handles the minion's messages and makes all decisions.
 struct Reader<'a> {
     shared: &'a Arc<Shared>,
     who: &'a Arc<Who>,
-    /// The standing that the minion was last told.
+    /// The key status that was last sent to the minion. After the key has been submitted, `Deleted`
+    /// serves as a placeholder until the real status is read.
     told: Option<KeyStatus>,
-    /// What its agent says of itself.
+    /// The latest report that the minion's agent sent about itself.
     agent: AgentReport,
-    /// What the agent said whose session this one replaced.
+    /// The agent report of the session that this session replaced, if any.
     replaced: Option<AgentReport>,
-    /// Whether the truth is being told that two agents work under this key.
+    /// Whether a report that two agents use this key is being written to the log.
     reporting_clone: bool,
-    /// What the session is to its minion.
+    /// The role of this session for the minion: primary or standby.
     role: SessionRole,
-    /// Why it came from another master, and when it said so, until it has its seat.
+    /// The reason why the minion moved here from another master, and the monotonic time at which it
+    /// announced the move. Cleared once the minion is admitted.
     moved: Option<(MoveReason, Duration)>,
-    /// The master that the minion worked through before this one, if it waited here meanwhile.
+    /// The minion's previous primary master, if this session was promoted from standby.
     left: Option<MasterId>,
-    /// Whether a seat is being prepared, or was given.
+    /// Whether the minion's admission is in progress or has succeeded.
     seating: bool,
-    /// Whether a majority is being asked which master list is the newest.
+    /// Whether this master is currently querying a majority for the newest master list.
     proving: bool,
-    /// Whether the minion has had its one attempt to enrol.
+    /// Whether the minion has used its single attempt to enrol.
     enrolled: bool,
     /// Whether the minion was offered its open jobs again because it cannot reach the fan-out.
     caught_up: bool,
+    /// The calls and other asynchronous operations in flight.
     work: FuturesUnordered<BoxFuture<'static, Done>>,
-    /// Its requests, counted against its limit.
+    /// The rate limiter for this minion's requests.
     share: Share,
-    /// Its returns under way.
+    /// The accounting of this minion's returns in flight, for flow control.
     window: ReturnWindow,
     /// One permit for each part of a file that is being read or waits in the send queue.
     read_ahead: Arc<Semaphore>,
-    /// While a long message arrives: when the minion is next told so.
+    /// The monotonic time at which the minion is next notified that its long message is still
+    /// arriving. `None` if no message is partly received.
     notice_due: Option<Duration>,
 }
 
 impl Reader<'_> {
+    /// Handles the minion's messages, finished work and requests to recheck the key until the
+    /// session ends.
+    ///
+    /// Also applies the session's rate limit, and ends the session if the minion is silent for too
+    /// long.
     async fn run(mut self, mut receiver: ServedReceiver) {
-        let mut silence = pin!(tokio::time::sleep(silence_max(self.role)));
+        let mut silence_timeout = pin!(tokio::time::sleep(silence_max(self.role)));
 
-        // Over: messages are read. What a minion sends meanwhile waits in its own socket.
+        // Messages are read only after this timer has elapsed. Until then, they wait in the
+        // minion's own socket.
         let mut pause = pin!(tokio::time::sleep(Duration::ZERO));
-        let mut gives_way = false;
+
+        // Reading also pauses while this session yields to minions that are failing over to this
+        // master.
+        let mut yields_to_failover = false;
         self.note_role();
         self.look();
 
@@ -259,40 +289,51 @@ impl Reader<'_> {
                 () = self.who.send_queue.ended() => return,
                 () = self.who.send_queue.recheck().notified() => self.look(),
                 Some(done) = self.work.next() => self.handle_done(done),
-                received = receiver.recv_or_progress(), if pause.is_elapsed() && !gives_way => match received {
+                received = receiver.recv_or_progress(),
+                    if pause.is_elapsed() && !yields_to_failover => match received
+                {
                     Ok(Received::Progress) => {
-                        silence.set(tokio::time::sleep(silence_max(self.role)));
+                        silence_timeout.set(tokio::time::sleep(silence_max(self.role)));
                         self.handle_progress();
                     }
                     Ok(Received::Message(message)) => {
                         self.notice_due = None;
-                        let (cost, patient) = (self.cost(&message), is_patient(&message));
+                        let cost = self.cost(&message);
+                        let can_wait = is_patient(&message);
                         self.handle_message(message);
-                        silence.set(tokio::time::sleep(silence_max(self.role)));
+                        silence_timeout.set(tokio::time::sleep(silence_max(self.role)));
+
                         let now = self.shared.io.clock.monotonic();
-                        gives_way = patient && self.shared.failover_priority.is_on(now);
+                        yields_to_failover = can_wait && self.shared.failover_priority.is_on(now);
+
+                        // Charge the message to the rate limit, and pause if that is exceeded.
                         let cost = cost.saturating_add(take_cost_of_steps(&self.who.unpaid_steps));
-                        let wait = self.share.spend(cost, &self.who.minion, &self.shared.rejections, now);
+                        let minion = &self.who.minion;
+                        let wait = self.share.spend(cost, minion, &self.shared.rejections, now);
                         if !wait.is_zero() {
                             pause.set(tokio::time::sleep(wait.min(PAUSE_MAX)));
                         }
                     }
                     Err(error) => {
                         tracing::debug!(minion = %self.who.minion, %error, "a session is over");
-                        return self.who.send_queue.end(Vec::new());
+                        self.who.send_queue.end(Vec::new());
+                        return;
                     }
                 },
                 () = &mut pause, if !pause.is_elapsed() => {}
-                () = self.shared.failover_priority.over(), if gives_way => gives_way = false,
-                () = &mut silence => {
-                    self.shared.rejections.refuse_of(Reason::SessionSilent, self.who.minion.as_str());
-                    return self.end("silent for too long", 0);
+                () = self.shared.failover_priority.over(), if yields_to_failover => yields_to_failover = false,
+                () = &mut silence_timeout => {
+                    let minion = self.who.minion.as_str();
+                    self.shared.rejections.refuse_of(Reason::SessionSilent, minion);
+                    self.end("silent for too long", 0);
+                    return;
                 }
             }
         }
     }
 
-    /// Tells the minion that its long message is advancing, if that message is slow to arrive.
+    /// Notifies the minion that its long message is still arriving, at most once per
+    /// [`RECEIVING_NOTICE_INTERVAL`].
     fn handle_progress(&mut self) {
         let now = self.shared.io.clock.monotonic();
         let due = self.notice_due.get_or_insert(now + RECEIVING_NOTICE_INTERVAL);
@@ -302,7 +343,7 @@ impl Reader<'_> {
         }
     }
 
-    /// What this message costs the session, in units of its share.
+    /// Returns the cost of `message` in units of the session's rate limit.
     fn cost(&self, message: &ToMaster) -> u32 {
         match message {
             ToMaster::Ping { .. }
@@ -320,75 +361,100 @@ impl Reader<'_> {
         }
     }
 
+    /// Ends the session with a `Bye` message that gives the minion `reason` and a delay for
+    /// reconnecting.
     fn end(&self, reason: &str, retry_after_ms: u64) {
         self.who.send_queue.end(vec![ToMinion::Bye { reason: reason.into(), retry_after_ms }]);
     }
 
-    /// Decides the standing anew, tells it if it changed, and starts what follows from it.
+    /// Reads the status of the minion's key and reports any change to the minion.
+    ///
+    /// Then submits an unknown key, starts to admit an accepted minion, or ends the session if the
+    /// key is rejected, denied or deleted.
     fn look(&mut self) {
         let key_status = match self.shared.key_status(&self.who.minion, &self.who.public_key) {
             Ok(key_status) => key_status,
             Err(error) => {
                 tracing::error!(minion = %self.who.minion, %error, "a key cannot be read");
-                return self.end("this master cannot read its tables", RETRY_AFTER_MS);
+                self.end("this master cannot read its tables", RETRY_AFTER_MS);
+                return;
             }
         };
 
         let Some(key_status) = key_status else {
-            return if self.told.is_some() || self.role.is_standby() {
-                self.dismiss(KeyStatus::Deleted)
+            // The tables do not have the key. Only a new primary session may submit it. In any
+            // other session, the key counts as deleted.
+            if self.told.is_some() || self.role.is_standby() {
+                self.dismiss(KeyStatus::Deleted);
             } else {
-                self.submit()
-            };
+                self.submit();
+            }
+            return;
         };
 
+        // A rejected, denied or deleted key ends the session.
         if farewell(key_status).is_some() {
-            return self.dismiss(key_status);
+            self.dismiss(key_status);
+            return;
         }
+
         if self.told != Some(key_status) {
             self.told = Some(key_status);
             self.who.send_queue.push(Arc::new(ToMinion::KeyStatus(key_status)));
         }
 
+        // Admit an accepted minion once, and only on its primary session.
         if let KeyStatus::Accepted { ordinal } = key_status
             && !self.seating
             && !self.role.is_standby()
         {
             self.seating = true;
             let shared = Arc::clone(self.shared);
-            let who = Arc::clone(self.who);
-            let left = self.left;
+            let context = Arc::clone(self.who);
+            let previous_primary = self.left;
             self.work.push(
-                async move { Done::Seated(seat(&shared, &who, ordinal, left).await) }.boxed(),
+                async move { Done::Seated(seat(&shared, &context, ordinal, previous_primary).await) }.boxed(),
             );
         }
     }
 
+    /// Logs and ends the session because `key_status` does not allow the minion to stay connected.
     fn dismiss(&self, key_status: KeyStatus) {
-        tracing::info!(minion = %self.who.minion, peer = self.who.peer, ?key_status, "a session ends with its key");
+        tracing::info!(
+            minion = %self.who.minion,
+            peer = self.who.peer,
+            ?key_status,
+            "a session ends with its key"
+        );
         leave(self.shared, self.who, key_status);
     }
 
-    /// Shows the truth a key that it does not hold.
+    /// Starts to submit the minion's unknown key to the log.
+    ///
+    /// Ends the session instead if too many keys are pending, or if the minion's network submits
+    /// keys too quickly.
     fn submit(&mut self) {
         let now = self.shared.io.clock.monotonic();
         let source = source_of(&self.who.peer);
         let network = network_of(&self.who.peer);
+
         if let Some(reason) = full(self.shared.replica.as_ref(), &self.who.minion, network.as_ref())
         {
             self.shared.rejections.refuse_of(Reason::PendingKeys, source);
-            return self.end(&reason, FULL_RETRY_AFTER_MS);
+            self.end(&reason, FULL_RETRY_AFTER_MS);
+            return;
         }
         if !self.shared.limits().submit(network.as_deref().unwrap_or(source), now) {
             self.shared.rejections.refuse_of(Reason::StrangerRate, source);
-            return self.end("too many new keys at once", RETRY_AFTER_MS);
+            self.end("too many new keys at once", RETRY_AFTER_MS);
+            return;
         }
 
         let shared = Arc::clone(self.shared);
-        let who = Arc::clone(self.who);
+        let context = Arc::clone(self.who);
         let submit = async move {
-            let minion = who.minion.clone();
-            let public_key = who.public_key;
+            let minion = context.minion.clone();
+            let public_key = context.public_key;
             let key = KeyCommand::Submit { minion, public_key, source: network };
             settle(shared.replica.propose(ProposeRequest::control(Command::Key(key))).await)
                 .map(|_| ())
@@ -397,45 +463,60 @@ impl Reader<'_> {
         self.work.push(submit.map(Done::Submitted).boxed());
     }
 
+    /// Updates the session after one of its asynchronous operations has finished.
     fn handle_done(&mut self, done: Done) {
         match done {
             Done::Called => {}
             Done::Proved => self.proving = false,
             Done::ReportedClone => self.reporting_clone = false,
             Done::Submitted(Ok(())) => {
-                // Only now is it held that the truth knows the key: not finding it from here on
-                // means that it was deleted.
+                // The key is in the tables now. Set a placeholder status, so that from here on a
+                // missing key counts as deleted and is not submitted again.
                 self.told = self.told.or(Some(KeyStatus::Deleted));
                 self.look();
             }
-            Done::Submitted(Err(refusal)) => {
-                self.end(&format!("the key cannot be submitted: {refusal}"), RETRY_AFTER_MS)
+            Done::Submitted(Err(error)) => {
+                self.end(&format!("the key cannot be submitted: {error}"), RETRY_AFTER_MS)
             }
             Done::Seated(Ok(())) => {
                 self.compare_agents();
+
+                // If the minion came from another master, record that its move is complete.
                 if self.left.is_some() {
                     self.shared.failover_priority.handle_seated();
                 }
-                if let Some((reason, said)) = self.moved.take() {
-                    let took = self.shared.io.clock.monotonic().saturating_sub(said);
-                    tracing::debug!(minion = %self.who.minion, reason = reason.name(), ?took, "a minion came here");
+                if let Some((reason, announced_at)) = self.moved.take() {
+                    let took = self.shared.io.clock.monotonic().saturating_sub(announced_at);
+                    tracing::debug!(
+                        minion = %self.who.minion,
+                        reason = reason.name(),
+                        ?took,
+                        "a minion came here"
+                    );
                     self.shared.moves.count(reason, took);
                 }
             }
-            Done::Seated(Err(refusal)) => {
-                tracing::debug!(minion = %self.who.minion, %refusal, "an accepted minion waits for its seat");
+            Done::Seated(Err(error)) => {
+                tracing::debug!(
+                    minion = %self.who.minion,
+                    refusal = %error,
+                    "an accepted minion waits for its seat"
+                );
+
+                // Recheck the key after a delay, which starts the admission again.
                 self.seating = false;
                 let send_queue = self.who.send_queue.clone();
-                let again = async move {
+                let retry = async move {
                     tokio::time::sleep(AGAIN_AFTER).await;
                     send_queue.recheck().notify_one();
                     Done::Called
                 };
-                self.work.push(again.boxed());
+                self.work.push(retry.boxed());
             }
         }
     }
 
+    /// Dispatches one message from the minion.
     fn handle_message(&mut self, message: ToMaster) {
         match message {
             ToMaster::Ping { sequence, round_trip_us } => {
@@ -445,8 +526,8 @@ impl Reader<'_> {
                     self.shared.presence.note_round_trip(&self.who.minion, round_trip_us);
                 }
 
-                let quorum = self.shared.replica.quorum().fresh;
-                self.who.send_queue.push(Arc::new(ToMinion::Pong { sequence, quorum }));
+                let has_quorum = self.shared.replica.quorum().fresh;
+                self.who.send_queue.push(Arc::new(ToMinion::Pong { sequence, quorum: has_quorum }));
                 self.compare_agents();
             }
             ToMaster::Report(agent) => {
@@ -461,13 +542,21 @@ impl Reader<'_> {
             ToMaster::Want { bytes } => self.window.want(bytes, &self.who.send_queue),
             ToMaster::Role(role) => self.handle_role(role),
             ToMaster::AskNewest { nonce } => self.prove(nonce),
+            // A minion may present enrolment proofs only once, and only while its key is pending.
             ToMaster::Enrol(_) if self.enrolled || self.told != Some(KeyStatus::Pending) => {}
             ToMaster::Enrol(proofs) => {
                 self.enrolled = true;
                 let shared = Arc::clone(self.shared);
-                let who = Arc::clone(self.who);
+                let context = Arc::clone(self.who);
                 let work = async move {
-                    redeem(&shared, &who.minion, &who.public_key, &proofs, &who.send_queue).await
+                    redeem(
+                        &shared,
+                        &context.minion,
+                        &context.public_key,
+                        &proofs,
+                        &context.send_queue,
+                    )
+                    .await
                 };
                 self.work.push(work.map(|()| Done::Called).boxed());
             }
@@ -475,9 +564,11 @@ impl Reader<'_> {
         }
     }
 
-    /// Has publishing offer the open jobs again to a minion that reports that it cannot reach the
-    /// fan-out, where it may have missed some. This happens once in a session, so that a minion
-    /// cannot make publishing repeat the work at will.
+    /// Requests that the publishing task offer the open jobs again, if the minion reports that it
+    /// cannot reach the fan-out and so may have missed some.
+    ///
+    /// This happens only once per session, so that a minion cannot make the master repeat the work
+    /// at will.
     fn catch_up(&mut self) {
         if let Some(KeyStatus::Accepted { ordinal }) = self.told
             && self.agent.fanout_error.is_some()
@@ -485,13 +576,16 @@ impl Reader<'_> {
             && !self.caught_up
         {
             self.caught_up = true;
-            // If the channel is full, the sweep and the next keepalive do the same a little later.
+            // If the channel is full, the periodic sweep and the next keepalive offer the jobs a
+            // little later.
             let _ = self.shared.seated.try_send(ordinal);
         }
     }
 
-    /// Shows this agent to the other masters, and compares it with those that they and this one
-    /// have seen under its key.
+    /// Shares this session's agent report with the other masters and checks for a cloned minion.
+    ///
+    /// The report is compared with those of other sessions under the same key, here and at other
+    /// masters. A detected clone is recorded in the log.
     fn compare_agents(&mut self) {
         let Who { minion, public_key, send_queue, shown, .. } = self.who.as_ref();
         if !matches!(self.told, Some(KeyStatus::Accepted { .. }))
@@ -514,32 +608,37 @@ impl Reader<'_> {
         }
     }
 
-    /// Has a majority of the masters say which master list is the newest, and passes it on with
-    /// that master list.
+    /// Starts to obtain a proof from a majority of the masters of which master list is the newest.
+    /// Sends the proof to the minion, after the list itself if the minion's copy is older.
+    ///
+    /// Does nothing if such a request is already in progress.
     fn prove(&mut self, nonce: Nonce) {
         if std::mem::replace(&mut self.proving, true) {
             return;
         }
 
         let shared = Arc::clone(self.shared);
-        let who = Arc::clone(self.who);
+        let context = Arc::clone(self.who);
         let prove = async move {
             if let Some(proof) = shared.prover.prove(nonce).await {
-                tell_master_list(&shared, &who);
-                who.send_queue.push(Arc::new(ToMinion::Newest(proof)));
+                tell_master_list(&shared, &context);
+                context.send_queue.push(Arc::new(ToMinion::Newest(proof)));
             }
             Done::Proved
         };
         self.work.push(prove.boxed());
     }
 
-    /// The minion says what this session is to it from now on.
+    /// Handles the minion's announcement of a new role for this session.
+    ///
+    /// A standby session may be promoted to primary. An attempt to demote a primary session ends
+    /// it.
     fn handle_role(&mut self, role: SessionRole) {
         match (self.role, role) {
             (SessionRole::Primary { .. }, SessionRole::Primary { .. }) => {}
             (SessionRole::Primary { .. }, SessionRole::Standby { .. }) => {
                 self.end(
-                    "a session that a minion works through does not go back to waiting",
+                    "protocol error: a primary session cannot become a standby",
                     RETRY_AFTER_MS,
                 );
             }
@@ -557,51 +656,61 @@ impl Reader<'_> {
         }
     }
 
-    /// Lets the others know whether this session waits.
+    /// Records in the roster whether this is a standby session, and for which primary master.
     fn note_role(&self) {
         let standby =
             Standby::of(self.role, &self.who.send_queue, self.shared.io.clock.monotonic());
         self.shared.roster.set_standby(&self.who.public_key, self.who.id, standby);
     }
 
+    /// Starts to serve a call from the minion. The reply is queued when the call finishes.
+    ///
+    /// Replies with an error at once if the minion is not accepted, the session is a standby, or
+    /// the session exceeds its limits.
     fn handle_call(&mut self, sequence: u64, deadline_ms: u64, call: Call) {
         let revision = self.shared.replica.revision();
-        let refuse = |refusal| {
+        let refuse = |error| {
             self.who.send_queue.push(Arc::new(ToMinion::Reply {
                 sequence,
                 revision,
-                result: Err(refusal),
+                result: Err(error),
             }));
         };
 
-        let works = self.told.filter(|_| !self.role.is_standby());
-        let Some(KeyStatus::Accepted { ordinal }) = works else {
+        // Only the primary session of an accepted minion may make calls.
+        let primary_status = if self.role.is_standby() { None } else { self.told };
+        let Some(KeyStatus::Accepted { ordinal }) = primary_status else {
             self.shared.rejections.refuse(Reason::NotAccepted);
-            return refuse(CallError::NotAccepted);
+            refuse(CallError::NotAccepted);
+            return;
         };
+
+        // Enforce the session's limits on concurrency and on rate.
         if self.work.len() >= CALLS_IN_FLIGHT_MAX {
             self.shared.rejections.refuse(Reason::SessionCalls);
-            return refuse(CallError::Busy { retry_after_ms: RETRY_AFTER_MS });
+            refuse(CallError::Busy { retry_after_ms: RETRY_AFTER_MS });
+            return;
         }
 
         let now = self.shared.io.clock.monotonic();
-        if let Err(refusal) =
-            self.share.admit(&call, &self.who.minion, &self.shared.rejections, now)
+        if let Err(error) = self.share.admit(&call, &self.who.minion, &self.shared.rejections, now)
         {
-            return refuse(refusal);
+            refuse(error);
+            return;
         }
 
+        // A return counts against flow control until its reply has been queued.
         let charge =
             if let Call::Return(parts) = &call { Some(self.window.charge(parts)) } else { None };
         let shared = Arc::clone(self.shared);
-
-        let who = Arc::clone(self.who);
+        let context = Arc::clone(self.who);
         let timeout = Duration::from_millis(deadline_ms.min(CALL_DEADLINE_MS_MAX));
         let read_ahead =
             matches!(call, Call::Files(FileCall::Read(_))).then(|| Arc::clone(&self.read_ahead));
+
         let answer = async move {
-            // A read waits until earlier parts have left. That time is the link's, and does not
-            // count against the deadline.
+            // A file read waits until earlier parts have been sent. That wait depends on the
+            // connection's speed, so it does not count against the deadline.
             let (permit, started) = match read_ahead {
                 Some(read_ahead) => {
                     (read_ahead.acquire_owned().await.ok(), shared.io.clock.monotonic())
@@ -610,11 +719,13 @@ impl Reader<'_> {
             };
 
             let deadline = started + timeout;
-            let (result, revision) = match answer(&shared, &who, ordinal, deadline, call).await {
+            let (result, revision) = match answer(&shared, &context, ordinal, deadline, call).await
+            {
                 Ok((answer, revision)) => (Ok(answer), revision),
-                Err(refusal) => (Err(refusal), shared.replica.revision()),
+                Err(error) => (Err(error), shared.replica.revision()),
             };
-            who.send_queue
+            context
+                .send_queue
                 .push_holding(Arc::new(ToMinion::Reply { sequence, revision, result }), permit);
             drop(charge);
             Done::Called
@@ -624,7 +735,8 @@ impl Reader<'_> {
     }
 }
 
-/// Whether a minion that has sent this loses nothing if what it sends next is read later.
+/// Returns whether the master can delay reading the minion's next message after `message` without
+/// harm. This holds for job acceptances, slot claims and returns.
 fn is_patient(message: &ToMaster) -> bool {
     matches!(
         message,
@@ -632,26 +744,30 @@ fn is_patient(message: &ToMaster) -> bool {
     )
 }
 
-/// Carries out a call before its deadline; unbatched writes of a session go one at a time. A call
-/// that times out is refused if it was still queued, and unknown otherwise.
+/// Executes a minion's call before the monotonic time `deadline`, and returns the reply with its
+/// log index. The unbatched writes of a session (grains, mine values) run one at a time.
+///
+/// A call that times out while it is still queued is refused. If it times out later, its outcome is
+/// unknown.
 async fn answer(
     shared: &Shared,
-    who: &Who,
+    context: &Who,
     ordinal: Ordinal,
     deadline: Duration,
     call: Call,
 ) -> Result<(Answer, LogIndex), CallError> {
-    let left = || deadline.saturating_sub(shared.io.clock.monotonic());
+    let time_left = || deadline.saturating_sub(shared.io.clock.monotonic());
     let _memory = shared.value_memory.reserve(ordinal, &call).inspect_err(|_| {
-        shared.rejections.refuse_of(Reason::SessionCalls, who.minion.as_str());
+        shared.rejections.refuse_of(Reason::SessionCalls, context.minion.as_str());
     })?;
 
-    let _turn = match &call {
+    let _write_permit = match &call {
         Call::Plan(_) | Call::Startup(..) => None,
-        // A pillar waits for the grains that were sent before it.
+        // A pillar request takes the permit too, so that it waits for grains that were sent before
+        // it.
         Call::Pillar(_) | Call::Facts(_) | Call::MineReport(_) => {
-            match tokio::time::timeout(left(), who.own_entries.acquire()).await {
-                Ok(turn) => Some(turn.map_err(|_| CallError::Unknown)?),
+            match tokio::time::timeout(time_left(), context.own_entries.acquire()).await {
+                Ok(permit) => Some(permit.map_err(|_| CallError::Unknown)?),
                 Err(_) => return Err(late(&shared.rejections)),
             }
         }
@@ -662,135 +778,153 @@ async fn answer(
         | Call::MineGet { .. } => None,
     };
 
-    if left().is_zero() {
+    if time_left().is_zero() {
         return Err(late(&shared.rejections));
     }
 
-    let incarnation = who.attach.incarnation;
+    let incarnation = context.attach.incarnation;
     let caller = Caller {
-        minion: &who.minion,
+        minion: &context.minion,
         ordinal,
         incarnation,
-        version: &who.attach.version,
+        version: &context.attach.version,
         deadline,
-        unpaid_steps: &who.unpaid_steps,
+        unpaid_steps: &context.unpaid_steps,
     };
 
     carry_out(shared, &caller, call).await
 }
 
-/// Ends the session for its key's sake, and takes its seat at once.
-fn leave(shared: &Shared, who: &Who, key_status: KeyStatus) {
-    who.send_queue.end(last_words(key_status));
-    if let Some(session) = shared.roster.remove(&who.public_key, who.id) {
+/// Ends the session because of `key_status`, and immediately removes it from the roster and
+/// releases its resources.
+fn leave(shared: &Shared, context: &Who, key_status: KeyStatus) {
+    context.send_queue.end(last_words(key_status));
+    if let Some(session) = shared.roster.remove(&context.public_key, context.id) {
         shared.release(&session);
     }
 }
 
-/// What a session with this standing hears last.
+/// Returns the final messages for a session that ends because of `key_status`: the status and a
+/// `Bye`.
 pub(crate) fn last_words(key_status: KeyStatus) -> Vec<ToMinion> {
     let reason = farewell(key_status).unwrap_or("the session is over").to_owned();
     vec![ToMinion::KeyStatus(key_status), ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]
 }
 
-/// Gives an accepted minion everything that it works with. One that waited here while it worked
-/// through the master `left` begins anew: what was decided about its key meanwhile counts.
+/// Admits an accepted minion: adds it to presence, grants it access to the fan-out and triggers the
+/// offers of its open jobs.
+///
+/// `previous_primary` is set if the session was promoted from standby. Such a session is checked
+/// like a new one, so that changes to its key in the meantime take effect.
+///
+/// Also returns `Ok` if the session ends instead. Fails if the tables cannot be read or the
+/// minion's incarnation cannot be recorded.
 async fn seat(
     shared: &Shared,
-    who: &Who,
+    context: &Who,
     ordinal: Ordinal,
-    left: Option<MasterId>,
+    previous_primary: Option<MasterId>,
 ) -> Result<(), CallError> {
-    if left.is_some() {
+    // For a promoted session, first catch up with the majority and check that this master still
+    // accepts minions.
+    if previous_primary.is_some() {
         shared.confirm().await;
         if let Some(reason) = shared.closed() {
-            who.send_queue.end(vec![ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]);
+            context.send_queue.end(vec![ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]);
             return Ok(());
         }
     }
 
-    shared.make_room(left);
-    let enrolled = settle_incarnation(shared, who, ordinal).await?;
+    // Free capacity by ending standby sessions if necessary. Then mark the session as accepted in
+    // the roster, with a capability to subscribe to the fan-out.
+    shared.make_room(previous_primary);
+    let enrolled = settle_incarnation(shared, context, ordinal).await?;
     let capability = shared.publisher.lock().admit();
     let given = shared.io.clock.monotonic();
     let seat = Seat { ordinal, capability, given, enrolled };
-    if !shared.roster.accept(&who.public_key, who.id, seat) {
-        // Replaced or ended meanwhile: the capability will not be used.
+    if !shared.roster.accept(&context.public_key, context.id, seat) {
+        // The session was replaced or ended in the meantime, so the capability will not be used.
         shared.publisher.lock().revoke(capability);
         return Ok(());
     }
 
-    let key_status =
-        shared.key_status(&who.minion, &who.public_key).map_err(|error| unreadable(&error))?;
+    // Check the key again. A revocation before the roster update would have missed this session.
+    let key_status = shared
+        .key_status(&context.minion, &context.public_key)
+        .map_err(|error| unreadable(&error))?;
     if key_status != Some(KeyStatus::Accepted { ordinal }) {
-        leave(shared, who, key_status.unwrap_or(KeyStatus::Deleted));
+        leave(shared, context, key_status.unwrap_or(KeyStatus::Deleted));
         return Ok(());
     }
 
-    who.shown.store(true, Ordering::Relaxed);
+    context.shown.store(true, Ordering::Relaxed);
     shared.presence.attach(saltern_consensus::mesh::presence::Seat {
-        minion: who.minion.clone(),
+        minion: context.minion.clone(),
         ordinal,
         since: shared.replica.now(),
-        version: who.attach.version.clone(),
+        version: context.attach.version.clone(),
         round_trip_us: None,
         agent: AgentReport::default(),
     });
 
-    tell_master_list(shared, who);
+    // Send the minion the master list, the start of flow control and the fan-out grant.
+    tell_master_list(shared, context);
     let address = shared.fanout_address();
     let key = shared.publisher.lock().key();
-    if who.attach.credit {
-        shared.credit.open(&who.send_queue);
+    if context.attach.credit {
+        shared.credit.open(&context.send_queue);
     }
 
-    who.send_queue.push(Arc::new(ToMinion::Grant(Grant { address, capability, key })));
+    context.send_queue.push(Arc::new(ToMinion::Grant(Grant { address, capability, key })));
 
-    // Publishing knows the open jobs. If too many are being seated at once, its sweep finds this
-    // one a moment later.
+    // Trigger the offers of open jobs. If the channel is full because many minions are being
+    // admitted, the publishing task's sweep finds this minion a moment later.
     let _ = shared.seated.try_send(ordinal);
     Ok(())
 }
 
-/// Makes sure that the truth knows this incarnation of the minion. A new one is offered only jobs
-/// opened after that.
+/// Records the minion's incarnation in the log, unless it is already recorded, and returns the time
+/// at which it was first recorded. The minion is offered only jobs that were opened after that
+/// time.
 async fn settle_incarnation(
     shared: &Shared,
-    who: &Who,
+    context: &Who,
     ordinal: Ordinal,
 ) -> Result<LogicalTime, CallError> {
-    let held = || shared.replica.tables().facts(&who.minion).map_err(|error| unreadable(&error));
-    let before = held()?;
-    if let Some(facts) = before.as_ref().filter(|facts| facts.incarnation == who.attach.incarnation)
+    let read_facts =
+        || shared.replica.tables().facts(&context.minion).map_err(|error| unreadable(&error));
+    let stored = read_facts()?;
+    if let Some(facts) =
+        stored.as_ref().filter(|facts| facts.incarnation == context.attach.incarnation)
     {
         return Ok(facts.enrolled);
     }
 
-    let incarnation = who.attach.incarnation;
+    let incarnation = context.attach.incarnation;
     let deadline = shared.io.clock.monotonic() + PROPOSE_TIMEOUT;
     let caller = Caller {
-        minion: &who.minion,
+        minion: &context.minion,
         ordinal,
         incarnation,
-        version: &who.attach.version,
+        version: &context.attach.version,
         deadline,
-        unpaid_steps: &who.unpaid_steps,
+        unpaid_steps: &context.unpaid_steps,
     };
 
-    // Its grains follow in a call of its own; until then the old ones are the best there is.
-    report_facts(shared, &caller, before.map(|facts| facts.facts).unwrap_or_default()).await?;
-    held()?.map(|facts| facts.enrolled).ok_or(CallError::Unknown)
+    // The minion sends its new grains in a separate call. Until then, keep the old ones.
+    report_facts(shared, &caller, stored.map(|facts| facts.facts).unwrap_or_default()).await?;
+    read_facts()?.map(|facts| facts.enrolled).ok_or(CallError::Unknown)
 }
 
-/// Sends the master list if the minion's is older.
-fn tell_master_list(shared: &Shared, who: &Who) {
-    let Some(held) = shared.replica.tables().master_list() else { return };
-    let Ok(master_list) = held.peek() else { return };
-    if who
+/// Sends the master list to the minion, if the minion attached with an older list or with none.
+fn tell_master_list(shared: &Shared, context: &Who) {
+    let Some(signed) = shared.replica.tables().master_list() else { return };
+    let Ok(master_list) = signed.peek() else { return };
+    if context
         .attach
         .master_list
-        .is_none_or(|minions| minions < (master_list.generation, master_list.version))
+        .is_none_or(|minion_version| minion_version < (master_list.generation, master_list.version))
     {
-        who.send_queue.push(Arc::new(ToMinion::MasterList(held)));
+        context.send_queue.push(Arc::new(ToMinion::MasterList(signed)));
     }
 }

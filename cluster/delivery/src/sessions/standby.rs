@@ -1,13 +1,17 @@
-//! Standby sessions: how much of a master's capacity they may take, and which minions fail back
-//! when. Pure.
+//! Pure rules for standby sessions.
+//!
+//! A minion keeps a standby session at a second master so that it can fail over quickly. This
+//! module decides how much of a master's capacity such sessions may use, and when minions fail back
+//! to their preferred master.
 //!
 //! ```text
-//!   minion ── Attach(standby of m1) ──▶ m2     pinged, nothing else: no seat, no offers, no fan-out
-//!          ── Role(primary) ──────────▶ m2     the minion works through it from now on
+//! minion ── Attach(standby of m1) ──▶ m2     only pings: no offers, no fan-out
+//! minion ── Role(primary) ──────────▶ m2     m2 is now the minion's primary
 //! ```
 //!
-//! **Invariants.** A standby session never displaces a primary one: it is admitted while a quarter
-//! of the places is free, and is ended first when they run short. It does not appear in presence.
+//! **Invariants.** A standby session never displaces a primary one. It is admitted only while a
+//! quarter of the session capacity is free, and is ended first when capacity runs short. It does
+//! not appear in presence.
 
 use crate::sessions::roster::{Counts, SendQueue};
 use saltern_wire::MasterId;
@@ -16,42 +20,47 @@ use saltern_wire::session::SessionRole;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A minion that says nothing for so long is gone: every minion pings within 15 s.
+/// The time without a message after which a primary session is ended. Every minion pings at least
+/// every 15 s.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-/// The same for one that only waits here, which says something every 15 s.
+/// The time without a message after which a standby session is ended. A minion sends a message on
+/// its standby session every 15 s.
 const STANDBY_SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// How long a session that is `role` to its minion may say nothing.
+/// Returns how long a minion may send nothing on a session with this `role` before the session is
+/// ended.
 pub(super) fn silence_max(role: SessionRole) -> Duration {
     if role.is_standby() { STANDBY_SILENCE_MAX } else { SILENCE_MAX }
 }
 
-/// Shares of a master's places, in hundredths: sessions wait up to here …
+/// The percentage of a master's session capacity up to which new standby sessions are admitted.
 const FILL_PERCENT: u64 = 75;
 
-/// … and go again above.
+/// The percentage of a master's session capacity above which standby sessions are evicted.
 const CROWDED_PERCENT: u64 = 90;
 
-/// How long a minion that was asked to come home is given before it is asked again: longer than it
-/// may take.
+/// The delay before a request to fail back is repeated to the same minion. It is longer than a
+/// failback may take.
 pub(crate) const ASK_AGAIN: Duration = Duration::from_secs(30);
 
-/// A session that waits.
+/// A standby session: an idle connection that a minion keeps to this master in case its primary
+/// master fails.
 #[derive(Clone)]
 pub struct Standby {
-    /// The master that the minion works through.
+    /// The minion's current primary master.
     pub primary: MasterId,
-    /// Whether the minion would rather work through this one.
+    /// Whether the minion would prefer this master as its primary.
     pub preferred: bool,
-    /// Since when it waits, monotonic.
+    /// The monotonic time since which the session has been on standby.
     pub since: Duration,
-    /// The way to its task.
+    /// The queue for messages to the minion.
     pub send_queue: SendQueue,
 }
 
 impl Standby {
-    /// What a session with this role waits for since `now`, if it does.
+    /// Returns the record of a standby session that starts at `now`, or `None` if `role` is
+    /// primary.
     pub(super) fn of(role: SessionRole, send_queue: &SendQueue, now: Duration) -> Option<Self> {
         match role {
             SessionRole::Primary { .. } => None,
@@ -62,41 +71,47 @@ impl Standby {
     }
 }
 
-/// Whether one more standby session fits, with `places` sessions allowed in all.
-pub fn fits(counts: Counts, places: u64) -> bool {
-    counts.attached.saturating_mul(100) < places.saturating_mul(FILL_PERCENT)
+/// Returns whether a master that allows `capacity` sessions in total can admit another standby
+/// session.
+pub fn fits(counts: Counts, capacity: u64) -> bool {
+    counts.attached.saturating_mul(100) < capacity.saturating_mul(FILL_PERCENT)
 }
 
-/// How many of those that wait have to go for those that work.
-pub fn excess(counts: Counts, places: u64) -> u64 {
-    let most = places.saturating_mul(CROWDED_PERCENT) / 100;
-    counts.attached.saturating_sub(most).min(counts.standby)
+/// Returns the number of standby sessions to evict in order to keep free capacity for primary
+/// sessions. `capacity` is the total number of sessions that the master allows.
+pub fn excess(counts: Counts, capacity: u64) -> u64 {
+    let threshold = capacity.saturating_mul(CROWDED_PERCENT) / 100;
+    counts.attached.saturating_sub(threshold).min(counts.standby)
 }
 
-/// How long the minions of a dead master take their turns over, one after the other, and when each
-/// of them is due.
-pub fn slot(place: usize, per_second: u64) -> Duration {
-    let place = cast::saturating::<u64>(place);
-    Duration::from_millis(place.saturating_mul(1000) / per_second.max(1))
+/// Returns the delay before the minion at `position` in the queue may fail over from a dead master.
+/// The delays spread the failovers out to `per_second` minions per second.
+pub fn slot(position: usize, per_second: u64) -> Duration {
+    let position = cast::saturating::<u64>(position);
+    Duration::from_millis(position.saturating_mul(1000) / per_second.max(1))
 }
 
-/// The minions to fail back: those that prefer this master and have been on standby for `after`,
-/// which shows that it has been healthy for that long. Skips those `asked` lately. At most
-/// `budget`, the longest waiting first.
+/// Selects up to `budget` minions that should fail back to this master, the longest waiting first.
+///
+/// A minion qualifies if it prefers this master and has been on standby here for `after`, which
+/// shows that this master has been healthy for that long. `requested_at` holds the time of the last
+/// failback request to each minion. Minions with a recent request are skipped.
 pub fn homecoming<K: Ord + Clone>(
     standbys: &[(K, Standby)],
-    asked: &BTreeMap<K, Duration>,
+    requested_at: &BTreeMap<K, Duration>,
     after: Duration,
     budget: usize,
     now: Duration,
 ) -> Vec<K> {
-    let ripe = |(key, standby): &&(K, Standby)| {
-        let lately = asked.get(key).is_some_and(|at| now.saturating_sub(*at) < ASK_AGAIN);
-        standby.preferred && now.saturating_sub(standby.since) >= after && !lately
+    let is_due = |(key, standby): &&(K, Standby)| {
+        let recently_requested =
+            requested_at.get(key).is_some_and(|at| now.saturating_sub(*at) < ASK_AGAIN);
+        standby.preferred && now.saturating_sub(standby.since) >= after && !recently_requested
     };
-    let mut ripe: Vec<&(K, Standby)> = standbys.iter().filter(ripe).collect();
-    ripe.sort_by_key(|(_, standby)| standby.since);
-    ripe.into_iter().take(budget).map(|(key, _)| key.clone()).collect()
+
+    let mut due: Vec<&(K, Standby)> = standbys.iter().filter(is_due).collect();
+    due.sort_by_key(|(_, standby)| standby.since);
+    due.into_iter().take(budget).map(|(key, _)| key.clone()).collect()
 }
 
 #[cfg(test)]
@@ -110,7 +125,7 @@ mod tests {
 
     #[test]
     fn sessions_that_wait_never_take_the_room_of_those_that_work() {
-        for (attached, standby, lets_in, goes) in [
+        for (attached, standby, admits, evicted) in [
             (0, 0, true, 0),
             (74, 20, true, 0),
             (75, 20, false, 0),
@@ -119,14 +134,15 @@ mod tests {
             (99, 3, false, 3),
         ] {
             let counts = counts(attached, standby);
-            assert_eq!((fits(counts, 100), excess(counts, 100)), (lets_in, goes), "{counts:?}");
+            assert_eq!((fits(counts, 100), excess(counts, 100)), (admits, evicted), "{counts:?}");
         }
     }
 
     #[test]
     fn minions_of_a_dead_master_take_turns() {
-        let slots: Vec<u128> = [0, 1, 500, 2000].map(|place| slot(place, 1000).as_millis()).into();
-        assert_eq!(slots, [0, 1, 500, 2000]);
+        let delays: Vec<u128> =
+            [0, 1, 500, 2000].map(|position| slot(position, 1000).as_millis()).into();
+        assert_eq!(delays, [0, 1, 500, 2000]);
     }
 
     #[test]
@@ -137,6 +153,7 @@ mod tests {
             Standby { primary: MasterId(2), preferred, since: second * since, send_queue }
         };
 
+        // Minion 3 does not prefer this master, and minion 4 only arrives after 90 s.
         let standbys: Vec<(u32, Standby)> = vec![
             (1, standby(5, true)),
             (2, standby(0, true)),
@@ -144,20 +161,21 @@ mod tests {
             (4, standby(90, true)),
         ];
 
-        let mut asked = BTreeMap::new();
-        let home = |asked: &BTreeMap<u32, Duration>, budget, now: u32| {
-            homecoming(&standbys, asked, second * 120, budget, second * now)
+        // A minion qualifies after 120 s on standby.
+        let mut requested_at = BTreeMap::new();
+        let select = |requested_at: &BTreeMap<u32, Duration>, budget, now: u32| {
+            homecoming(&standbys, requested_at, second * 120, budget, second * now)
         };
-        assert_eq!(home(&asked, 9, 119), [0; 0]);
+        assert_eq!(select(&requested_at, 9, 119), [0; 0]);
         assert_eq!(
-            home(&asked, 9, 130),
+            select(&requested_at, 9, 130),
             [2, 1],
             "the one that waited longest first; one does not want to"
         );
-        assert_eq!(home(&asked, 1, 130), [2], "no more than may go at once");
+        assert_eq!(select(&requested_at, 1, 130), [2], "no more than may go at once");
 
-        asked.insert(2, second * 130);
-        assert_eq!(home(&asked, 9, 131), [1], "asked a moment ago");
-        assert_eq!(home(&asked, 9, 160), [2, 1], "and again if it did not come");
+        requested_at.insert(2, second * 130);
+        assert_eq!(select(&requested_at, 9, 131), [1], "asked a moment ago");
+        assert_eq!(select(&requested_at, 9, 160), [2, 1], "and again if it did not come");
     }
 }

@@ -1,9 +1,10 @@
-//! What a minion asks for its state runs: its own part of a plan, and a job of its
-//! `startup_states`.
+//! Calls that a minion makes for its state runs.
 //!
-//! **Invariants.** A minion gets a job for itself only, of the committed tree only. It has one at a
-//! time and few a minute, so a hostile one fills neither the places for open jobs nor the audit
-//! log.
+//! A minion can fetch its own part of a plan, and can request a job that runs its `startup_states`.
+//!
+//! **Invariants.** A minion can open a job only for itself, and only for the committed state tree.
+//! It may have one such job at a time, and few per minute. A hostile minion therefore cannot
+//! exhaust the limit on open jobs or flood the audit log.
 
 use super::calls::Caller;
 use super::{RETRY_AFTER_MS, Sessions, Shared};
@@ -20,42 +21,48 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// What either call costs of a session's share: it may read the longest return.
+/// The rate-limit cost of a plan call or a startup call. The cost is high because a call may read a
+/// return of the maximum size.
 pub(super) const COST: u32 = 500;
 
-/// Bytes of a hash, and most of them in one reply.
+/// The length of one state's hash in a plan, in bytes.
 const HASH_BYTES: usize = 64;
+/// The maximum number of state hashes in one reply.
 const HASHES_MAX: usize = 15_000;
 
-/// Who a job of `startup_states` is by.
+/// The user name under which `startup_states` jobs are submitted.
 const USER: &str = "startup_states";
 
-/// Longest `sls_list` or `top_file`, in bytes.
+/// The maximum length of `sls_list` or `top_file`, in bytes.
 const NAMES_BYTES_MAX: usize = 4096;
 
-/// The least time between two such jobs of one minion at one master.
+/// The minimum time between two `startup_states` jobs of one minion at one master.
 const STARTUP_PAUSE: Duration = Duration::from_secs(30);
 
-/// How long the minion may take to accept it, in milliseconds: after a power cut, all of them start
-/// at once.
+/// The time that a minion has to accept its `startup_states` job, in milliseconds. It is generous
+/// because all minions start at once after a power cut.
 const STARTUP_TTL_MS: u64 = 3_600_000;
 
-/// Opens the jobs of `startup_states`.
+/// The state needed to submit `startup_states` jobs and to limit their rate.
 #[derive(Default)]
 pub(super) struct Startups {
     jobs: OnceLock<Arc<Jobs>>,
-    /// When each minion last asked.
+    /// The monotonic time of each minion's last admitted request.
     asked: Mutex<BTreeMap<Ordinal, Duration>>,
 }
 
 impl Sessions {
-    /// From now on minions get their `startup_states`, through `jobs`.
+    /// Enables `startup_states` by providing the handle through which their jobs are submitted.
+    /// Until then, such requests are refused as busy.
     pub fn submit_through(&self, jobs: Arc<Jobs>) {
         self.shared.startups.jobs.get_or_init(|| jobs);
     }
 }
 
-/// The hashes that the caller answered to a plan in time.
+/// Returns the state hashes that the calling minion reported in its return for the plan `id`.
+///
+/// Fails with `Invalid` if the minion has no timely return for the plan, or if it has more than
+/// [`HASHES_MAX`] states.
 pub(super) async fn plan(
     shared: &Shared,
     caller: &Caller<'_>,
@@ -65,8 +72,8 @@ pub(super) async fn plan(
     let mut hashes = read()?;
     if hashes.is_none() {
         // This master may be behind the one that offered the job.
-        let left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
-        shared.replica.confirm(left).await.map_err(|_| CallError::NoQuorum)?;
+        let time_left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
+        shared.replica.confirm(time_left).await.map_err(|_| CallError::NoQuorum)?;
         hashes = read()?;
     }
 
@@ -85,14 +92,18 @@ pub(super) async fn plan(
     Err(CallError::Invalid(reason))
 }
 
-fn hashes(state: &Tables, id: PlanId, ordinal: Ordinal) -> Result<Option<Vec<String>>, CallError> {
-    let Some(record) = state.return_of(&id.jid, ordinal).map_err(|error| unreadable(&error))?
+/// Reads the hash of each state from a minion's return for the plan `id`.
+///
+/// Returns `None` if the return is missing, was recorded later than `id.within` after the job
+/// opened, or lacks a hash for any state.
+fn hashes(tables: &Tables, id: PlanId, ordinal: Ordinal) -> Result<Option<Vec<String>>, CallError> {
+    let Some(record) = tables.return_of(&id.jid, ordinal).map_err(|error| unreadable(&error))?
     else {
         return Ok(None);
     };
 
     if let Some(within) = id.within {
-        let opened = state.opened(&id.jid).map_err(|error| unreadable(&error))?;
+        let opened = tables.opened(&id.jid).map_err(|error| unreadable(&error))?;
         if opened.is_none_or(|opened| record.recorded.since(opened) > within) {
             return Ok(None);
         }
@@ -105,32 +116,38 @@ fn hashes(state: &Tables, id: PlanId, ordinal: Ordinal) -> Result<Option<Vec<Str
         .collect())
 }
 
-/// Opens the job for the agent of the number `agent`, unless that has one.
+/// Submits the `startup_states` job for the calling minion, unless it was already submitted for
+/// this start of the agent. The number `agent` identifies that start.
+///
+/// Fails with `Busy` if the master cannot take the job now. Fails with `Invalid` if an earlier
+/// startup job is still open or very recent, or if the submission is refused.
 pub(super) async fn startup(
     shared: &Shared,
     caller: &Caller<'_>,
     agent: u64,
     startup: Startup,
 ) -> Result<(Answer, LogIndex), CallError> {
-    let state = shared.replica.tables();
+    let tables = shared.replica.tables();
     let submit = submission(caller, startup)?;
     let jobs =
         shared.startups.jobs.get().ok_or(CallError::Busy { retry_after_ms: RETRY_AFTER_MS })?;
-    let Some(request) = unused_request(state, caller, agent)? else {
+
+    let Some(request) = unused_request(tables, caller, agent)? else {
         return Ok((Answer::Done, shared.replica.revision()));
     };
 
-    // A whole fleet that starts at once must leave places for the jobs of operators.
-    if state.open_jobs().len() > state.settings().open_jobs_max as usize / 2 {
+    // When a whole fleet starts at once, leave half of the open-job limit for operators' jobs.
+    if tables.open_jobs().len() > tables.settings().open_jobs_max as usize / 2 {
         return Err(CallError::Busy { retry_after_ms: RETRY_AFTER_MS });
     }
 
-    let mut owed = state
+    // Allow only one startup job at a time per minion, and limit their rate.
+    let mut open_jobs = tables
         .open_jobs_for(caller.ordinal)
         .into_iter()
-        .filter_map(|owed| state.signed_job(&owed.jid).ok()??.peek().ok());
+        .filter_map(|open| tables.signed_job(&open.jid).ok()??.peek().ok());
 
-    if owed.any(|job| job.user == USER)
+    if open_jobs.any(|job| job.user == USER)
         || !shared.startups.admit(caller.ordinal, shared.io.clock.monotonic())
     {
         return Err(CallError::Invalid(
@@ -144,33 +161,41 @@ pub(super) async fn startup(
     }
 }
 
-/// The request id that every master derives for this agent; `None` if it has opened the job. The
-/// truth repeats a refusal under its id, so the next attempt takes the next one.
+/// Returns an unused request id for the startup job of this agent, or `None` if the job was already
+/// submitted.
+///
+/// Every master derives the same sequence of ids. The state machine repeats a refusal for a known
+/// id, so each attempt after a refusal takes the next id.
 fn unused_request(
-    state: &Tables,
+    tables: &Tables,
     caller: &Caller<'_>,
     agent: u64,
 ) -> Result<Option<RequestId>, CallError> {
-    let mut name = blake3::hash(format!("{USER} {} {agent}", caller.minion).as_bytes());
+    let mut hash = blake3::hash(format!("{USER} {} {agent}", caller.minion).as_bytes());
     loop {
-        let request = RequestId::from_bytes(std::array::from_fn(|at| name.as_bytes()[at]));
-        match state.answer_to(request).map_err(|error| unreadable(&error))? {
+        let request = RequestId::from_bytes(std::array::from_fn(|at| hash.as_bytes()[at]));
+        match tables.answer_to(request).map_err(|error| unreadable(&error))? {
             None => return Ok(Some(request)),
             Some((_, Ok(_))) => return Ok(None),
-            Some((_, Err(_))) => name = blake3::hash(name.as_bytes()),
+            Some((_, Err(_))) => hash = blake3::hash(hash.as_bytes()),
         }
     }
 }
 
 impl Startups {
+    /// Records a startup request and returns `true`, unless the minion's previous request was too
+    /// recent.
     fn admit(&self, ordinal: Ordinal, now: Duration) -> bool {
-        let mut asked = self.asked.lock();
-        let is_due = asked.get(&ordinal).is_none_or(|last| now >= *last + STARTUP_PAUSE);
-        asked.extend(is_due.then_some((ordinal, now)));
+        let mut last_request = self.asked.lock();
+        let is_due = last_request.get(&ordinal).is_none_or(|last| now >= *last + STARTUP_PAUSE);
+        if is_due {
+            last_request.insert(ordinal, now);
+        }
         is_due
     }
 }
 
+/// Builds the submission of the state job for `startup`, targeted at the calling minion only.
 fn submission(caller: &Caller<'_>, startup: Startup) -> Result<Submit, CallError> {
     let (function, names) = match startup {
         Startup::Highstate => ("state.highstate", None),

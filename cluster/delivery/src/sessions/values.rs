@@ -8,15 +8,15 @@ use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_wire::session::{Call, CallError};
 use saltern_wire::{Ordinal, Value};
 
-/// Memory for the large calls of all minions, in bytes. One minion gets half, which holds the
-/// largest call that an agent makes.
+/// The memory for the large calls of all minions, in bytes. One minion may use half, which is
+/// enough for the largest call that an agent makes.
 const TOTAL_BYTES: usize = 64 << 20;
 
-/// Calls whose values take less are not counted, so that a fleet can report ordinary grains all at
-/// once.
+/// The size in bytes below which a call's values are not counted, so that a whole fleet can report
+/// ordinary grains at once.
 const SMALL_BYTES: usize = 512 << 10;
 
-/// The memory that large calls share.
+/// The memory budget that the large grains and mine calls of all minions share.
 pub(super) struct ValueMemory(FairBudget<Ordinal>);
 
 impl ValueMemory {
@@ -24,8 +24,10 @@ impl ValueMemory {
         Self(FairBudget::new(TOTAL_BYTES))
     }
 
-    /// Reserves memory for the values in `call`, if they are large. Refuses the call as busy if
-    /// `minion` has no room left.
+    /// Reserves memory for the decoded values in `call`. Returns `None` if they are too small to
+    /// count.
+    ///
+    /// Fails with `Busy` if the budget available to `minion` is used up.
     pub(super) fn reserve(
         &self,
         minion: Ordinal,

@@ -1,4 +1,7 @@
-//! The sending half of a session. A minion that does not read holds it up for a bounded time.
+//! The sending half of a session.
+//!
+//! Every send has a timeout, so a minion that stops reading can block the writer only for a bounded
+//! time.
 
 use super::roster::{QueueReceiver, SendQueue};
 use super::{RETRY_AFTER_MS, Shared};
@@ -9,41 +12,48 @@ use saltern_wire::io::TransportError;
 use saltern_wire::session::{Answer, ToMinion};
 use std::time::Duration;
 
-/// How long a message may make no progress. The transport's queue is full for that long when the
-/// minion does not read. The kernel takes up to 96 KiB at a time, which is this long at about 50
-/// kbit/s.
+/// The time for which sending a message may make no progress before the minion is considered to
+/// have stopped reading.
+///
+/// The kernel accepts up to 96 KiB at a time, which takes this long to send at about 50 kbit/s.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long the message that is being sent may still take once its session has been ended.
+/// The time allowed for finishing the current message after the session has been ended.
 const FINISH_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long the last words may take.
+/// The time allowed for sending each of a session's closing messages.
 const LAST_WORDS_WITHIN: Duration = Duration::from_secs(1);
 
-/// Tells a minion that it may not attach.
+/// Sends a `Bye` with `reason` to a minion that may not attach, and closes the connection.
 pub(super) async fn dismiss(mut served: ServedSession, reason: String) {
     let bye = ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS };
-    // Whether it hears is its own affair: the link is closed either way.
+    // A failure does not matter, because the connection is closed either way.
     let _ = tokio::time::timeout(LAST_WORDS_WITHIN, served.sender.send(&bye)).await;
 }
 
-/// Sends what is queued, then the last words.
+/// Sends queued messages to the minion until the session ends, and then sends the closing messages.
+///
+/// Ends the session if a send fails or stalls. A message that is too large is logged and skipped.
 pub(super) async fn write(
     shared: &Shared,
     mut sender: ServedSender,
-    mut drain: QueueReceiver,
+    mut queue_receiver: QueueReceiver,
     send_queue: &SendQueue,
 ) {
     loop {
         let outbound = tokio::select! {
             biased;
             () = send_queue.ended() => break,
-            outbound = drain.recv() => outbound,
+            outbound = queue_receiver.recv() => outbound,
         };
 
         let Some(outbound) = outbound else { break };
-        let quorum = || shared.replica.quorum().fresh;
-        let Some(message) = outbound.open(shared.io.clock.monotonic(), quorum) else { continue };
+
+        // Build the message only now, so that its time-dependent content is current.
+        let has_quorum = || shared.replica.quorum().fresh;
+        let Some(message) = outbound.open(shared.io.clock.monotonic(), has_quorum) else {
+            continue;
+        };
         let sent = tokio::select! {
             biased;
             sent = sender.send_unless_stalled(&message, STALL_TIMEOUT) => sent,
@@ -75,16 +85,17 @@ pub(super) async fn write(
         }
     }
 
-    let stopping = [ToMinion::Bye {
+    // Send the closing messages that were given when the session was ended, or else a generic one.
+    let default_bye = [ToMinion::Bye {
         reason: "this master ends the session".into(),
         retry_after_ms: RETRY_AFTER_MS,
     }];
-    let last = match send_queue.last_words() {
-        [] => &stopping,
+    let closing_messages = match send_queue.last_words() {
+        [] => &default_bye,
         chosen => chosen,
     };
 
-    for message in last {
+    for message in closing_messages {
         match tokio::time::timeout(LAST_WORDS_WITHIN, sender.send(message)).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) | Err(_) => return,
@@ -92,8 +103,8 @@ pub(super) async fn write(
     }
 }
 
-/// Completes when the session has been ended and the message that is being sent has had its time to
-/// leave.
+/// Completes when the session has been ended and the time for finishing the current message has run
+/// out.
 async fn overdue(send_queue: &SendQueue) {
     send_queue.ended().await;
     tokio::time::sleep(FINISH_WITHIN).await;

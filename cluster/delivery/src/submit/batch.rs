@@ -1,7 +1,7 @@
-//! What a submission says about batches and subsets.
+//! The batch and subset options of a job submission.
 //!
-//! **Invariant.** A subset is drawn by the request id, which the client has drawn at random: a
-//! retry of the request at another master means the same minions.
+//! **Invariant.** A subset is determined by the request id, which the client chose at random. A
+//! retry of the request at another master therefore selects the same minions.
 
 use roaring::RoaringBitmap;
 use saltern_wire::RequestId;
@@ -9,7 +9,10 @@ use saltern_wire::api::{ApiError, ApiErrorCode, Submit};
 use saltern_wire::batch::{Batch, BatchPolicy, TURN_CLOSES_MS, WAIT_MS_MAX, WHOLE_MS};
 use saltern_wire::cast;
 
-/// Refuses what is out of bounds.
+/// Validates the batch and subset options of `submit`.
+///
+/// Fails with `Invalid` if the subset is empty, the batch size is invalid, or the batch wait is too
+/// long.
 pub(super) fn check(submit: &Submit) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ApiErrorCode::Invalid, message));
     if submit.subset == Some(0) {
@@ -28,26 +31,31 @@ pub(super) fn check(submit: &Submit) -> Result<(), ApiError> {
     }
 }
 
-/// How the job goes round: a minion is offered it for `ttl_ms` from its turn on, and its place is
-/// kept for a little longer.
+/// Builds the policy for a batch job. Once a minion gets a slot, it is offered the job for
+/// `ttl_ms`, and the slot times out slightly later.
 pub(super) fn policy(batch: Batch, ttl_ms: u64) -> BatchPolicy {
-    let turn_ms = ttl_ms.saturating_add(TURN_CLOSES_MS).min(WHOLE_MS);
+    let slot_timeout_ms = ttl_ms.saturating_add(TURN_CLOSES_MS).min(WHOLE_MS);
     BatchPolicy {
         size: batch.size,
         wait_ms: batch.wait_ms,
         failhard: batch.failhard,
-        slot_timeout_ms: turn_ms,
+        slot_timeout_ms: slot_timeout_ms,
     }
 }
 
-/// So many of `targets`, as `request` draws them; all of them if they are no more.
-pub(super) fn subset(targets: &RoaringBitmap, number: u32, request: RequestId) -> RoaringBitmap {
-    let lot = |ordinal: u32| {
+/// Selects `count` of `targets` pseudo-randomly, with `request` as the seed. Returns all targets if
+/// there are no more than `count`.
+pub(super) fn subset(targets: &RoaringBitmap, count: u32, request: RequestId) -> RoaringBitmap {
+    let sort_key = |ordinal: u32| {
         *blake3::hash(&[request.as_bytes().as_slice(), &ordinal.to_be_bytes()].concat()).as_bytes()
     };
-    let mut lots: Vec<_> = targets.iter().map(|ordinal| (lot(ordinal), ordinal)).collect();
-    lots.sort_unstable();
-    lots.into_iter().take(cast::saturating::<usize>(number)).map(|(_, ordinal)| ordinal).collect()
+    let mut shuffled: Vec<_> = targets.iter().map(|ordinal| (sort_key(ordinal), ordinal)).collect();
+    shuffled.sort_unstable();
+    shuffled
+        .into_iter()
+        .take(cast::saturating::<usize>(count))
+        .map(|(_, ordinal)| ordinal)
+        .collect()
 }
 
 #[cfg(test)]

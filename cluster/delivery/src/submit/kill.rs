@@ -1,8 +1,8 @@
-//! The job that ends another one on the minions that may run it.
+//! The job that kills another job on the minions that may be running it.
 //!
-//! **Invariant.** It goes to these minions by their numbers, never by their names: thousands of
-//! names do not fit a job, and a wide job is the one that an operator most needs to stop. The
-//! target shown is that of the job being killed.
+//! **Invariant.** The kill job addresses these minions by ordinal, never by name. Thousands of
+//! names would not fit in a job, and a job on many minions is the one that an operator most needs
+//! to stop. The kill job displays the target expression of the job being killed.
 
 use super::{Asker, Jobs};
 use roaring::RoaringBitmap;
@@ -13,20 +13,23 @@ use saltern_wire::{JobId, LogIndex, Map, RequestId, Value};
 use std::time::Duration;
 
 impl Jobs {
-    /// Has the minions in `running` end the job `jid`, on behalf of `actor`, who waits for `within`
-    /// and no longer.
+    /// Submits a job on behalf of `actor` that kills the job `jid` on the minions whose ordinals
+    /// are in `running`. `timeout` is the time that the client waits.
+    ///
+    /// Fails with `NotFound` if the record of `jid` has been purged, and otherwise as
+    /// [`Self::submit_as`] does.
     pub async fn kill(
         &self,
         jid: JobId,
         running: RoaringBitmap,
         actor: Actor,
         request: RequestId,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<(Submitted, LogIndex), ApiError> {
-        let held = self.replica.tables().job(&jid);
-        let held =
-            held.map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
-        let Some(held) = held else {
+        let record = self.replica.tables().job(&jid);
+        let record =
+            record.map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
+        let Some(record) = record else {
             return Err(ApiError::new(
                 ApiErrorCode::NotFound,
                 format!("the record of the job {jid} has been purged"),
@@ -34,7 +37,7 @@ impl Jobs {
         };
 
         let submit = Submit {
-            target: held.job.target,
+            target: record.job.target,
             function: KILL_JOB.into(),
             arguments: vec![Value::String(jid.to_string())],
             keywords: Map::new(),
@@ -45,8 +48,9 @@ impl Jobs {
         };
 
         let user = actor.name.clone();
-        let asker = Asker { actor: Some(actor), trace: None, user: &user, chosen: Some(running) };
-        self.submit_for(asker, submit, request, within).await
+        let submitter =
+            Asker { actor: Some(actor), trace: None, user: &user, chosen: Some(running) };
+        self.submit_for(submitter, submit, request, timeout).await
     }
 }
 
@@ -66,7 +70,8 @@ mod tests {
         let consensus = MemoryReplica::bootstrap(1).remove(0);
         let jobs = Jobs::signing_with(consensus.replica(), CLUSTER, Arc::new(master_key(1)));
 
-        // Longer together than the longest target and the longest job.
+        // Enrol so many minions that their names together exceed the size limits of a target and of
+        // a job.
         let mut running = RoaringBitmap::new();
         for number in 0..6_000_u32 {
             let minion =
@@ -77,7 +82,7 @@ mod tests {
             running.insert(consensus.enrol(&minion, &Identity::from_seed(seed)).0);
         }
 
-        let wide = Submit {
+        let submission = Submit {
             target: Target::glob("*"),
             function: "cmd.run".into(),
             arguments: vec!["sleep 1000".into()],
@@ -88,22 +93,26 @@ mod tests {
             raw_arguments: Vec::new(),
         };
 
-        let opened =
-            jobs.submit(wide, "root", RequestId::from_bytes([1; 16])).await.expect("a good job").0;
+        let opened = jobs
+            .submit(submission, "root", RequestId::from_bytes([1; 16]))
+            .await
+            .expect("a good job")
+            .0;
         assert_eq!(opened.targeted.len(), 6_000);
 
+        // Kill the job on all but the first few minions.
         running.remove_range(..5);
         let actor = Actor { name: "root".into(), role: Role::Admin, token: None };
         let request = RequestId::from_bytes([2; 16]);
         let killed = jobs.kill(opened.jid, running.clone(), actor, request, PROPOSE_TIMEOUT).await;
         let killed = killed.expect("however many there are").0;
-        let asked =
+        let kill_job =
             consensus.replica().tables().job(&killed.jid).expect("readable").expect("open").job;
         assert_eq!(
-            (asked.function.as_str(), asked.targets),
+            (kill_job.function.as_str(), kill_job.targets),
             (KILL_JOB, running),
             "those who may run it, no others"
         );
-        assert_eq!(asked.target, Target::glob("*"));
+        assert_eq!(kill_job.target, Target::glob("*"));
     }
 }

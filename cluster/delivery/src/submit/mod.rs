@@ -1,13 +1,14 @@
-//! Takes a job from an operator: checks it, resolves its target once, names it, signs it and
-//! carries it into the log.
+//! Job submission.
 //!
-//! **Invariants.** Targets are resolved on a copy that a majority has just confirmed to be the
-//! newest, so a key that was accepted at one master is matched at any other from then on. An empty
-//! set is an error and nothing is sent. Two jobs of one master never share a tick of 100 µs, so no
-//! two share a jid. A retry under the same request id finds the first job, because the truth keeps
-//! the answer of the first.
+//! A master validates an operator's job, resolves its target once, assigns a jid, signs the job and
+//! proposes it to the log. It does not sign a job that is too large for a fan-out frame or that has
+//! an invalid function name.
 //!
-//! **It refuses** to sign what does not fit a fan-out frame, and invalid function names.
+//! **Invariants.** Before a target is resolved, a majority confirms that the local tables are
+//! current. A key accepted at one master is therefore matched at every other master from then on. A
+//! target that matches no minion is an error, and nothing is sent. Two jobs of one master never
+//! share a tick of 100 µs, so they never share a jid. A retry with the same request id returns the
+//! first job, because the replicated state stores the first reply.
 
 mod batch;
 mod kill;
@@ -39,43 +40,49 @@ use saltern_wire::{ClusterId, JobId, LogIndex, LogicalTime, MasterId, MinionId, 
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longest time to live: what `--queue` may ask for. Intents are kept at least that long.
+/// The maximum time to live of a job in milliseconds, and so the most that `--queue` may request.
+/// The record of a job is retained at least this long.
 pub const TTL_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 
-/// Resolution of the time in a jid, in microseconds: the last two digits are the master's slot.
+/// The resolution of the time in a jid, in microseconds. The last two digits of a jid identify the
+/// master instead.
 const TICK_MICROS: u64 = 100;
 
-/// Names tried for one submission. The first is taken only if this master's time went back at a
-/// restart; each further one leaves more room.
+/// The number of jids that are tried for one submission. The first one can be taken only if this
+/// master's clock went back across a restart. Each further attempt skips further ahead.
 const NAMING_ATTEMPTS: u8 = 3;
 
-/// How far a new attempt moves ahead of a name that was taken, in ticks: one second.
+/// The number of ticks (one second in total) by which a new attempt skips ahead of a jid that was
+/// taken.
 const NAMING_STEP_TICKS: u64 = 10_000;
 
-/// How long a majority may take to confirm that what is applied here is the newest: an election,
-/// generously.
+/// The time allowed for a majority to confirm that the local tables are current. It is ample for
+/// one election.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 
-/// The least that is waited for it: a master that has just woken hears of its leader within that.
+/// The minimum wait for a majority's confirmation, even without recent contact. A master that has
+/// just resumed receives a message from its leader within this time.
 const CUT_OFF: Duration = Duration::from_millis(150);
 
-/// Targets by pillar that are resolved at one time, and those of one caller that may wait.
+/// The maximum number of pillar targets that are resolved concurrently.
 const PILLAR_TARGETS_MAX: usize = 4;
+/// The maximum number of pillar targets of one caller that may wait to be resolved.
 const PILLAR_TARGETS_WAITING_MAX: usize = 256;
 
-/// What happens when nothing matches, in Salt's words.
+/// Salt's error message for a target that matches no minion.
 pub const NO_MATCH: &str =
     "No minions matched the target. No command was sent, no jid was assigned.";
 
-/// Mints the jids of one master.
+/// A generator of unique, increasing jids for one master.
 #[derive(Debug)]
 pub struct Mint {
+    /// The last two digits of this master's jids, which distinguish them from other masters' jids.
     slot: u64,
     last_tick: u64,
 }
 
 impl Mint {
-    /// For the master `id`. Nothing is minted at or before `after`.
+    /// Creates the generator for the master `id`. All its jids have a time later than `after`.
     pub fn new(id: MasterId, after: LogicalTime) -> Self {
         Self {
             slot: id.0 % saltern_wire::id::JOB_SLOTS,
@@ -83,7 +90,8 @@ impl Mint {
         }
     }
 
-    /// The next jid, and the time that it reads as: `now`, or the first tick that is still free.
+    /// Returns the next jid and the time that it encodes. That time is the tick of `now`, or the
+    /// first unused tick if that is later.
     pub fn mint(&mut self, now: LogicalTime) -> (JobId, LogicalTime) {
         let tick = (now.unix_micros() / TICK_MICROS).max(self.last_tick + 1);
         self.last_tick = tick;
@@ -91,48 +99,51 @@ impl Mint {
         (JobId::mint(time, self.slot), time)
     }
 
-    /// Names were taken that this mint does not know of: leaves room before the next.
+    /// Skips `ticks` ahead, to get past jids that were issued without this generator's knowledge.
     fn skip(&mut self, ticks: u64) {
         self.last_tick += ticks;
     }
 }
 
-/// For whom a job is opened, and under which trace.
+/// The originator of a job, with the details of a submission that do not come from the request
+/// body.
 struct Asker<'a> {
     actor: Option<Actor>,
     trace: Option<TraceParent>,
     user: &'a str,
-    /// Whom the job is for, if that is not for the target to say.
+    /// An explicit set of minion ordinals. If set, the target expression is not resolved.
     chosen: Option<RoaringBitmap>,
 }
 
-/// A job that is about to be opened.
+/// A signed job that is ready to be proposed to the log.
 struct Opening {
     job: Signed<Job>,
     batch_policy: Option<BatchPolicy>,
     actor: Option<Actor>,
 }
 
-/// Takes jobs. One per master: it owns the mint.
+/// The service that submits jobs. Each master must have only one, because it owns the generator of
+/// jids.
 pub struct Jobs {
     replica: Arc<dyn Replica>,
     cluster: ClusterId,
     identity: Arc<Identity>,
     mint: Mutex<Mint>,
     pillar: Option<saltern_pillar::Pillars>,
-    /// Matches the targets of operators. Minions have threads of their own, so they cannot delay a
-    /// job.
+    /// The threads that match operators' targets. Minions' targets run on other threads, so they
+    /// cannot delay a job.
     matching: FairWorkers,
+    /// The limit on concurrently resolved pillar targets, shared fairly among callers.
     pillar_targets: FairSemaphore<String>,
 }
 
 impl Jobs {
-    /// For the master that these credentials belong to.
+    /// Creates the service for the master that owns `credentials`.
     pub fn new(replica: Arc<dyn Replica>, credentials: &Credentials) -> Self {
         Self::signing_with(replica, credentials.cluster, Arc::clone(&credentials.identity))
     }
 
-    /// For a master of `cluster` whose key is `identity`.
+    /// Creates the service for a master of `cluster` that signs jobs with `identity`.
     pub fn signing_with(
         replica: Arc<dyn Replica>,
         cluster: ClusterId,
@@ -144,8 +155,11 @@ impl Jobs {
         Self { replica, cluster, identity, mint, pillar: None, matching, pillar_targets }
     }
 
-    /// Opens a job for `user`. `request` names the submission: asked again, it answers the first
-    /// job.
+    /// Submits a job on behalf of the master itself, recorded under the name `user`. Returns the
+    /// job and the log index at which it was opened. A retry with the same `request` id returns the
+    /// first job.
+    ///
+    /// Fails in the same cases as [`Self::submit_as`], but no permissions are checked.
     pub async fn submit(
         &self,
         submit: Submit,
@@ -161,75 +175,90 @@ impl Jobs {
         .await
     }
 
-    /// Opens a job on behalf of `actor` and as a part of `trace`, for a client that waits for
-    /// `within` and no longer.
+    /// Submits a job on behalf of `actor`, as a part of `trace`. Returns the job and the log index
+    /// at which it was opened.
+    ///
+    /// `timeout` is the time that the client waits. A retry with the same `request` id returns the
+    /// first job.
+    ///
+    /// Fails with `Invalid` for a malformed or oversized job, `NoMatch` if no minion matches, and
+    /// `Forbidden` if `actor` lacks permission. Nothing was written after `NoQuorum` or `Busy`.
+    /// After `Unknown` the job may be open, so the caller should retry with the same `request` id.
     pub async fn submit_as(
         &self,
         actor: Actor,
         trace: Option<TraceParent>,
         submit: Submit,
         request: RequestId,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<(Submitted, LogIndex), ApiError> {
         let user = actor.name.clone();
-        let asker = Asker { actor: Some(actor), trace, user: &user, chosen: None };
-        self.submit_for(asker, submit, request, within).await
+        let submitter = Asker { actor: Some(actor), trace, user: &user, chosen: None };
+        self.submit_for(submitter, submit, request, timeout).await
     }
 
+    /// Validates a submission, resolves its target, and signs and commits the job. All ways of
+    /// submitting a job end here.
     async fn submit_for(
         &self,
         Asker { actor, trace, user, chosen }: Asker<'_>,
         submit: Submit,
         request: RequestId,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<(Submitted, LogIndex), ApiError> {
         check(&submit, user)?;
         let mut call = invocation(&submit)?;
-        let state = self.replica.tables();
+        let tables = self.replica.tables();
 
-        // What was acknowledged at any master before this call is in the targets: a copy may be
-        // older than it seems.
+        // Catch up with the majority, so that the target includes every key that any master
+        // accepted before this call.
         let quorum = self.replica.quorum();
-        let cut_off = Duration::from_millis(quorum.stale_ms.unwrap_or(0));
+        let without_contact = Duration::from_millis(quorum.stale_ms.unwrap_or(0));
 
-        // Without contact an election may be under way; the longer there was none, the less is it
-        // worth waiting for.
-        let patience = if quorum.contact {
+        // Without contact, an election may be in progress. The longer contact has been lost, the
+        // less it is worth waiting.
+        let confirm_timeout = if quorum.contact {
             CONFIRM_WITHIN
         } else {
-            CONFIRM_WITHIN.saturating_sub(cut_off).max(CUT_OFF)
+            CONFIRM_WITHIN.saturating_sub(without_contact).max(CUT_OFF)
         };
-        self.replica.confirm(patience.min(within)).await.map_err(failure_of)?;
+        self.replica.confirm(confirm_timeout.min(timeout)).await.map_err(failure_of)?;
+
+        // A retried request returns the job that it opened the first time.
         if let Some(first) = self.recall(request)? {
             return Ok(first);
         }
 
+        // Determine the targeted minions. A job that applies a plan also takes its arguments from
+        // the plan.
         let (mut targets, unmatched) = match chosen {
             Some(chosen) => (chosen, Vec::new()),
             None => self.resolve(actor.as_ref(), &submit.target).await?,
         };
-        let planned = match plan::complete(state, &mut call, &mut targets) {
-            // Apply refuses and audits it: a caller without the right learns nothing about plans.
-            Err(_) if plan::is_forbidden(state, actor.as_ref(), &call, &targets) => None,
+        let planned = match plan::complete(tables, &mut call, &mut targets) {
+            // Let the state machine refuse and audit this job, so that a caller without permission
+            // learns nothing about plans.
+            Err(_) if plan::is_forbidden(tables, actor.as_ref(), &call, &targets) => None,
             completed => completed?,
         };
         if targets.is_empty() {
             return Err(no_match(actor.as_ref()));
         }
 
-        let usual_ms =
-            if call.function == DEPLOY { DEPLOY_TTL_MS } else { state.settings().job_ttl_ms };
-        let ttl_ms = submit.ttl_ms.unwrap_or(usual_ms);
+        let default_ttl_ms =
+            if call.function == DEPLOY { DEPLOY_TTL_MS } else { tables.settings().job_ttl_ms };
+        let ttl_ms = submit.ttl_ms.unwrap_or(default_ttl_ms);
         let batch_policy = submit.batch.map(|batch| batch::policy(batch, ttl_ms));
         let mut targets = submit
             .subset
             .map_or_else(|| targets.clone(), |number| batch::subset(&targets, number, request));
 
-        // Every minion gets the whole of it: a fleet that is one run of numbers takes some bytes
-        // instead of eight thousand.
+        // Every minion receives the whole bitmap. Run-length encoding shrinks consecutive ordinals
+        // from 8 KB to a few bytes.
         targets.optimize();
 
-        let Some(master_list) = state.master_list().and_then(|signed| signed.peek().ok()) else {
+        // Only a current member of the cluster may sign a job.
+        let Some(master_list) = tables.master_list().and_then(|signed| signed.peek().ok()) else {
             return Err(ApiError::new(
                 ApiErrorCode::NoQuorum,
                 "this master has not caught up with its cluster yet",
@@ -242,6 +271,7 @@ impl Jobs {
             return Err(ApiError::new(ApiErrorCode::NoQuorum, message));
         }
 
+        // Build the job. Its jid and opening time are filled in below.
         let is_admin = actor.as_ref().is_some_and(|actor| actor.role == Role::Admin);
         let by_admin = planned.as_ref().map_or(is_admin, |plan| plan.by_admin);
         let revisions = planned.map(|plan| plan.revisions);
@@ -252,7 +282,7 @@ impl Jobs {
             master: self.replica.id(),
             nested: call.nested(),
             revisions: revisions
-                .or_else(|| Revisions::are_named_for(&call).then(|| state.revisions())),
+                .or_else(|| Revisions::are_named_for(&call).then(|| tables.revisions())),
             function: call.function,
             arguments: call.arguments,
             keywords: call.keywords,
@@ -262,12 +292,14 @@ impl Jobs {
             user: user.to_owned(),
             by_admin,
             opened: LogicalTime::ZERO,
-            // A batch is over when its last turn is; how long each of them is stands in its record.
+            // A batch ends when its last slot does. The timeout of each slot is in the batch
+            // policy.
             ttl_ms: if batch_policy.is_some() { WHOLE_MS } else { ttl_ms },
             batched: batch_policy.is_some(),
             trace,
         };
 
+        // Sign and propose the job, and try a later jid if this one is taken.
         for attempt in 0..NAMING_ATTEMPTS {
             (job.jid, job.opened) = self.name(attempt);
             let signed = Signed::new(&job, &self.identity);
@@ -279,17 +311,20 @@ impl Jobs {
                 return Err(ApiError::new(ApiErrorCode::Invalid, message));
             }
 
-            let opening = Opening { job: signed, batch_policy, actor: actor.clone() };
-            if let Some(settled) = self.open(opening, named(request, attempt), within).await? {
-                return Ok(settled);
+            let proposal = Opening { job: signed, batch_policy, actor: actor.clone() };
+            if let Some(opened) = self.open(proposal, named(request, attempt), timeout).await? {
+                return Ok(opened);
             }
         }
 
-        Err(ApiError::new(ApiErrorCode::Busy, "every name for the job was taken: submit it again"))
+        let message =
+            format!("no free job id after {NAMING_ATTEMPTS} attempts: submit the job again");
+        Err(ApiError::new(ApiErrorCode::Busy, message))
     }
 
-    /// The first answer to this request, if this master has applied it: a retry finds it even if
-    /// the target has changed.
+    /// Returns the job that `request` has already opened, with its log index, or `None` if the
+    /// local tables have no such job. A retry thus finds its job even if the target now matches
+    /// other minions.
     fn recall(&self, request: RequestId) -> Result<Option<(Submitted, LogIndex)>, ApiError> {
         let answered = self.replica.tables().answer_to(request);
         let answered =
@@ -309,6 +344,7 @@ impl Jobs {
         }))
     }
 
+    /// Generates the jid and opening time for the given attempt. Later attempts skip ahead in time.
     fn name(&self, attempt: u8) -> (JobId, LogicalTime) {
         let now = self.replica.now().max(self.replica.tables().time());
         let mut mint = self.mint.lock();
@@ -316,23 +352,25 @@ impl Jobs {
         mint.mint(now)
     }
 
-    /// Carries a signed job into the log; `None` if its name is taken.
+    /// Proposes a signed job to the log, and converts the outcome to an API result. Returns `None`
+    /// if the jid is already taken.
     async fn open(
         &self,
         Opening { job, batch_policy, actor }: Opening,
         request: RequestId,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Option<(Submitted, LogIndex)>, ApiError> {
         let command = Command::Job(match batch_policy {
             None => JobCommand::Open { job },
             Some(batch_policy) => JobCommand::OpenBatch { job, policy: batch_policy },
         });
 
-        let write =
-            ProposeRequest::control(command).with_id(request).on_behalf_of(actor).within(within);
-        let committed = self.replica.propose(write).await;
+        let proposal =
+            ProposeRequest::control(command).with_id(request).on_behalf_of(actor).within(timeout);
+        let committed = self.replica.propose(proposal).await;
         let committed = committed.map_err(failure_of)?;
-        let failure = match committed.applied {
+
+        let api_error = match committed.applied {
             Ok(Reply::Opened { jid, minions }) => {
                 return Ok(Some((
                     submitted(self.replica.tables(), jid, minions),
@@ -356,6 +394,7 @@ impl Jobs {
             Err(refused @ (CommandError::Invalid(_) | CommandError::Token(_))) => {
                 ApiError::new(ApiErrorCode::Invalid, refused.to_string())
             }
+            // The stored reply for this request id belongs to a different kind of command.
             Ok(
                 Reply::Done
                 | Reply::Keys(_)
@@ -370,22 +409,25 @@ impl Jobs {
             }
         };
 
-        Err(failure)
+        Err(api_error)
     }
 }
 
-/// The answer for a job that was opened.
-pub fn submitted(state: &Tables, jid: JobId, targeted: Vec<MinionId>) -> Submitted {
-    let job = state.signed_job(&jid).ok().flatten().and_then(|signed| signed.peek().ok());
+/// Builds the API response for the opened job `jid`, with an explanation for each listed id that
+/// matched no minion.
+pub fn submitted(tables: &Tables, jid: JobId, targeted: Vec<MinionId>) -> Submitted {
+    let job = tables.signed_job(&jid).ok().flatten().and_then(|signed| signed.peek().ok());
     Submitted {
         jid,
         targeted,
-        unmatched: explain_unmatched(state, &job.map(|job| job.unmatched).unwrap_or_default()),
+        unmatched: explain_unmatched(tables, &job.map(|job| job.unmatched).unwrap_or_default()),
     }
 }
 
-/// Nothing matches. An operator that is limited to some minions is told the same as if it had named
-/// others.
+/// Returns the error for a target that matches no minion.
+///
+/// A caller that is not an admin gets `Forbidden`, just as for minions outside its scope, so it
+/// cannot probe which minions exist.
 fn no_match(actor: Option<&Actor>) -> ApiError {
     match actor {
         Some(actor) if actor.role != Role::Admin => {
@@ -396,15 +438,21 @@ fn no_match(actor: Option<&Actor>) -> ApiError {
     }
 }
 
-/// Checks everything that needs no truth.
+/// Validates the parts of a submission that do not depend on the replicated state.
+///
+/// Fails with `Invalid` if the function name, the user name, the arguments, the batch options or
+/// the time to live are malformed or out of range.
 pub fn check(submit: &Submit, user: &str) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ApiErrorCode::Invalid, message));
     let function = &submit.function;
-    let word = |word: &str| {
-        !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    let is_identifier = |part: &str| {
+        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     };
-    let words = function.split('.').count();
-    if words < 2 || !function.split('.').all(word) || function.len() > FUNCTION_NAME_BYTES_MAX {
+    let part_count = function.split('.').count();
+    if part_count < 2
+        || !function.split('.').all(is_identifier)
+        || function.len() > FUNCTION_NAME_BYTES_MAX
+    {
         let shown: String = function.chars().take(80).collect();
         return refuse(format!(
             "{shown:?} is not a function: write MODULE.FUNCTION, for example test.ping"
@@ -437,7 +485,8 @@ pub fn check(submit: &Submit, user: &str) -> Result<(), ApiError> {
     }
 }
 
-/// The call that a submission asks for. This is the one place where the words of a job are split.
+/// Builds the function call for a submission. This is the only place where a job's raw command-line
+/// arguments are split into positional and keyword arguments.
 fn invocation(submit: &Submit) -> Result<Invocation, ApiError> {
     let Submit { function, arguments, keywords, raw_arguments: words, .. } = submit;
     if words.is_empty() {
@@ -452,9 +501,10 @@ fn invocation(submit: &Submit) -> Result<Invocation, ApiError> {
         .map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))
 }
 
-/// The name of one attempt of a request. The truth remembers a refusal under the id that it met, so
-/// a further attempt needs another one; it is derived, so that a retry of the request walks the
-/// same attempts and finds their answers.
+/// Derives the request id for one attempt to open a job. Attempt 0 uses `request` itself.
+///
+/// The state machine stores a refusal under its request id, so each further attempt needs a new id.
+/// The ids are deterministic, so a retried request makes the same attempts and finds their replies.
 fn named(request: RequestId, attempt: u8) -> RequestId {
     if attempt == 0 {
         return request;
@@ -465,7 +515,8 @@ fn named(request: RequestId, attempt: u8) -> RequestId {
     request.with_bytes(bytes)
 }
 
-/// A proposal that failed, in the words of the API.
+/// Converts the error of a failed proposal into an API error whose message states whether anything
+/// was written.
 pub fn failure_of(error: ProposeError) -> ApiError {
     let (code, message) = match error {
         ProposeError::NoRoom(room) => {

@@ -1,7 +1,8 @@
-//! The job that applies a plan: the plan's own call, on its revisions, for its minions.
+//! The job that applies a plan. It runs with the plan's arguments and revisions, on the plan's
+//! minions.
 //!
-//! **Invariant.** The plan's arguments are written into the job, so rights are judged on them and a
-//! caller cannot change them.
+//! **Invariant.** The plan's arguments are copied into the job. Permissions are therefore checked
+//! against them, and a caller cannot change them.
 
 use roaring::RoaringBitmap;
 use saltern_store::Tables;
@@ -13,17 +14,20 @@ use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, PLAN, PlanId};
 use saltern_wire::{Ordinal, Value};
 
-/// What a job that applies a plan takes from that plan, beside its arguments.
+/// The properties, other than arguments, that a `state.apply_plan` job inherits from its plan.
 pub(super) struct Planned {
     pub revisions: Revisions,
-    /// Whether an admin made the plan. An admin who applies it does not vouch for the `pillar=` of
-    /// an operator.
+    /// Whether an admin made the plan. An operator's `pillar=` argument does not become trusted
+    /// just because an admin applies the plan.
     pub by_admin: bool,
 }
 
-/// Completes a call of `state.apply_plan` and narrows its targets. Leaves other calls as they are.
+/// Copies the plan's arguments into a `state.apply_plan` call, and narrows `targets` to the plan's
+/// minions. Returns the properties that the job inherits, or `None` for any other function.
+///
+/// Fails with `Invalid` if the call is malformed, and with `NotFound` if the plan does not exist.
 pub(super) fn complete(
-    state: &Tables,
+    tables: &Tables,
     call: &mut Invocation,
     targets: &mut RoaringBitmap,
 ) -> Result<Option<Planned>, ApiError> {
@@ -33,10 +37,10 @@ pub(super) fn complete(
 
     let PlanId { jid, within } =
         id_in(call).map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
-    let held = state
+    let record = tables
         .job(&jid)
         .map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
-    let Some(plan) = held.filter(|held| held.job.function == PLAN) else {
+    let Some(plan) = record.filter(|record| record.job.function == PLAN) else {
         let message = format!(
             "there is no plan {jid}: plans are kept for keep_jobs_seconds; \
              make a new one with `saltern plan`"
@@ -44,48 +48,55 @@ pub(super) fn complete(
         return Err(ApiError::new(ApiErrorCode::NotFound, message));
     };
 
-    // An answer that has not come yet has not been read either.
-    let so_far = state.time().since(plan.opened);
-    let within = within
-        .or((plan.answered != plan.expected).then_some(so_far))
-        .map(|within| within.min(so_far));
+    // The operator cannot have reviewed returns that have not arrived yet. If some are missing,
+    // limit the plan to the returns recorded within its current age.
+    let age = tables.time().since(plan.opened);
+    let within = match within {
+        Some(within) => Some(within.min(age)),
+        None if plan.answered != plan.expected => Some(age),
+        None => None,
+    };
+
     call.arguments =
         [PlanId { jid, within }.to_string().into()].into_iter().chain(plan.job.arguments).collect();
     call.keywords = plan.job.keywords;
     *targets &= plan.expected;
 
-    // A busy branch must not spoil the plans of others. A minion that does need its files fails for
-    // want of them.
+    // Drop revisions that are no longer usable, except in the plan's own environment. Otherwise
+    // frequent commits to one branch would invalidate unrelated plans. A minion that does need the
+    // dropped files fails when it requests them.
     let mut revisions = plan.job.revisions.unwrap_or_default();
     let trees = [
         (TreeKind::Files, "saltenv", &mut revisions.files),
         (TreeKind::Pillar, "pillarenv", &mut revisions.pillar),
     ];
 
-    for (tree, key, named) in trees {
-        let own = call.keywords.get(key).and_then(Value::as_str).unwrap_or("base");
-        named.retain(|name, commit| {
-            let held = state.environment(tree, name).into_iter();
-            let mut usable = held.flat_map(|held| held.earlier.into_iter().chain([held.current]));
-            name.as_str() == own || usable.any(|revision| revision.commit == *commit)
+    for (tree, key, commits) in trees {
+        let own_environment = call.keywords.get(key).and_then(Value::as_str).unwrap_or("base");
+        commits.retain(|name, commit| {
+            let environment = tables.environment(tree, name).into_iter();
+            let mut usable =
+                environment.flat_map(|stored| stored.earlier.into_iter().chain([stored.current]));
+            name.as_str() == own_environment || usable.any(|revision| revision.commit == *commit)
         });
     }
 
     Ok(Some(Planned { revisions, by_admin: plan.job.by_admin }))
 }
 
-/// Whether the token of `actor` does not cover the call as it stands.
+/// Returns whether `actor` uses a token that does not permit `call` on `targets`.
 pub(super) fn is_forbidden(
-    state: &Tables,
+    tables: &Tables,
     actor: Option<&Actor>,
     call: &Invocation,
     targets: &RoaringBitmap,
 ) -> bool {
-    let Some(token) = actor.and_then(|actor| state.token(actor.token?)) else { return false };
-    let names: Vec<_> = targets.iter().map(|number| state.name_of(Ordinal(number))).collect();
+    let Some(token) = actor.and_then(|actor| tables.token(actor.token?)) else { return false };
+    let names: Vec<_> = targets.iter().map(|number| tables.name_of(Ordinal(number))).collect();
     token.record.grant.may_run(&token.record.name, call, names.iter().map(Option::as_ref)).is_err()
 }
 
+/// Parses the plan id, which must be the only argument of `call`.
 fn id_in(call: &Invocation) -> Result<PlanId, String> {
     match call.arguments.first().or(call.keywords.get("plan")) {
         Some(Value::String(text)) if call.arguments.len() + call.keywords.len() == 1 => {

@@ -1,11 +1,13 @@
-//! Resolves the target of a job, once, within one budget.
+//! Resolution of a job's target expression to a set of minions, done once and within one budget of
+//! steps.
 //!
-//! A cheap target by ids is resolved at once. Any other waits for its caller's turn on a blocking
-//! thread, so an expensive target does not delay the ordinary jobs of other operators.
+//! A cheap target that needs only minion ids is resolved immediately. Any other target is queued
+//! for blocking threads that callers share fairly, so an expensive target does not delay the
+//! ordinary jobs of other operators.
 //!
-//! **Invariants.** Whom a target by grain or pillar hits tells their values, letter by letter. So
-//! grains are matched only where the caller may read them, and a target by pillar needs the
-//! permission to read the pillar.
+//! **Invariants.** The matches of a grain or pillar target reveal the values, one character at a
+//! time. Grains are therefore matched only for minions that the caller may read, and a pillar
+//! target requires permission to read the pillar.
 
 use super::Jobs;
 use crate::target::failure_of_selection;
@@ -21,20 +23,22 @@ use saltern_wire::function::Invocation;
 use saltern_wire::target::{Budget, Matcher, Target, TargetError};
 use std::sync::Arc;
 
-/// The ordinals of the minions that a target means, and the ids that it lists in vain.
+/// The ordinals of the minions that a target matches, and the ids that the target lists but that
+/// match no minion.
 type Resolved = (RoaringBitmap, Vec<MinionId>);
 
-/// A target and the permissions of its caller.
+/// A target to resolve, with the permissions of the caller who submitted it.
 struct Request {
     tables: Arc<Tables>,
     target: Target,
     caller: String,
     grant: Grant,
+    /// The minions whose data the caller may read.
     sight: Sight,
 }
 
 impl Jobs {
-    /// Takes targets that look at pillar as well.
+    /// Enables targets that match on pillar data.
     pub fn with_pillar(self, pillar: Pillars) -> Self {
         Self { pillar: Some(pillar), ..self }
     }
@@ -44,7 +48,11 @@ impl Jobs {
         &self.matching
     }
 
-    /// Returns the minions that the target of a job means, and the ids that it lists in vain.
+    /// Resolves `target` with the permissions of `actor`, or those of an admin if there is none.
+    /// Returns the ordinals of the matching minions, and the listed ids that match no minion.
+    ///
+    /// Fails if the target is invalid or too expensive, if `actor` may not read the pillar that it
+    /// needs, or if too many targets are already waiting.
     pub async fn resolve(
         &self,
         actor: Option<&Actor>,
@@ -55,6 +63,7 @@ impl Jobs {
             return Ok(resolved);
         }
 
+        // Try without pillar first. A target that needs pillar data fails with `PillarIsPrivate`.
         let queued = Arc::clone(&request);
         let resolved =
             self.matching.run(&request.caller, move || queued.resolve_without_pillar()).await?;
@@ -66,6 +75,7 @@ impl Jobs {
         }
     }
 
+    /// Resolves a target that needs the minions' pillars to be rendered.
     async fn resolve_by_pillar(
         &self,
         pillar: &Pillars,
@@ -73,8 +83,8 @@ impl Jobs {
     ) -> Result<Resolved, ApiError> {
         // The compiled target stays in memory while pillars are rendered, so only a few may exist
         // at a time.
-        let place = self.pillar_targets.enter(request.caller.clone()).await;
-        let _place = place.map_err(|full| {
+        let permit = self.pillar_targets.enter(request.caller.clone()).await;
+        let _permit = permit.map_err(|full| {
             ApiError::new(ApiErrorCode::Busy, format!("{full}: ask for less at once"))
         })?;
 
@@ -106,8 +116,8 @@ impl Request {
         Self { tables: Arc::clone(tables), target: target.clone(), caller, grant, sight }
     }
 
-    /// Resolves a target that needs only ids and fits the quick budget. Returns `None` for any
-    /// other, also an invalid one.
+    /// Resolves a target that needs only minion ids and fits the small budget for inline work.
+    /// Returns `None` for any other target, including an invalid one.
     fn resolve_quickly(&self) -> Option<Resolved> {
         let mut budget = Budget::quick();
         let matcher =
@@ -122,15 +132,17 @@ impl Request {
     }
 
     fn select(&self, matcher: &Matcher, budget: &mut Budget) -> Result<Resolved, SelectError> {
-        // A target by ids keeps the minions outside the caller's sight, so that apply refuses the
-        // job and audits it.
+        // A target by id also selects minions outside the caller's scope, so that the state machine
+        // refuses and audits the job.
         let among = if matcher.needs_grains() { self.sight.clone() } else { Sight::default() };
         let found = self.tables.select(matcher, &among, budget)?;
         Ok((found, self.unmatched(matcher, budget)?))
     }
 
-    /// Apply refuses a job that lists an id outside of the token's targets, whether a minion has
-    /// that id or not.
+    /// Returns the ids that the target lists but that are unknown or outside the caller's scope.
+    ///
+    /// The state machine refuses a job that lists an id outside the token's targets, whether or not
+    /// a minion has that id.
     fn unmatched(
         &self,
         matcher: &Matcher,
@@ -140,15 +152,18 @@ impl Request {
             .unmatched(|id| self.tables.ordinal_of(id).is_some() && self.sight.has(id), budget)?)
     }
 
-    /// Compiles a target by pillar if the caller may read pillars. Returns it with its unmatched
-    /// ids and the rest of its budget.
+    /// Compiles a pillar target, and returns its matcher, the listed ids that match no minion, and
+    /// the remaining budget.
+    ///
+    /// Fails with `Forbidden` unless the caller may read the unmasked pillar of every minion in its
+    /// scope.
     fn compile_for_pillar(&self) -> Result<(Matcher, Vec<MinionId>, Budget), ApiError> {
         let accepted = self.tables.accepted();
-        let seen = accepted.iter().map(|(_, id)| id).filter(|id| self.sight.has(id)).map(Some);
+        let in_scope = accepted.iter().map(|(_, id)| id).filter(|id| self.sight.has(id)).map(Some);
         let keywords = [("unmask".to_owned(), true.into())].into_iter().collect();
-        let read =
+        let read_pillar =
             Invocation { function: "pillar.items".into(), keywords, ..Invocation::default() };
-        self.grant.may_run(&self.caller, &read, seen).map_err(|denied| {
+        self.grant.may_run(&self.caller, &read_pillar, in_scope).map_err(|denied| {
             ApiError::new(
                 ApiErrorCode::Forbidden,
                 format!("a target by pillar reads the pillar: {denied}"),

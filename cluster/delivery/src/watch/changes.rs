@@ -1,9 +1,9 @@
-//! The returns of plans and state runs, read as states: equal results of many minions become one
-//! entry.
+//! Summaries of the returns of plans and state runs, in which equal results from many minions are
+//! merged into one entry.
 //!
-//! **Invariants.** A minion may return anything: what is not shaped like the results of states
-//! counts as an error of that minion. One return is in memory at a time, beside the distinct
-//! results, which are bounded.
+//! **Invariants.** A minion may return anything. A return that is not shaped like state results
+//! counts as an error of that minion. Only one return is in memory at a time, besides the distinct
+//! results, whose size is bounded.
 
 use super::view::{ViewError, missing};
 use crate::presence::Presence;
@@ -20,29 +20,33 @@ use saltern_wire::{JobId, MinionId, Ordinal, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most bytes of distinct results in one answer.
+/// The maximum total size of the distinct state results in one response, in bytes.
 const DISTINCT_BYTES_MAX: usize = 32 << 20;
 
-/// Characters that are kept of a return that holds no states.
+/// The maximum number of characters shown of a return that contains no state results.
 const ERROR_CHARS_MAX: usize = 4000;
 
-/// Most states of a return that is read as such: each takes far more memory here than in the
-/// return.
+/// The maximum number of states in a return that is parsed as state results. A parsed state takes
+/// far more memory than it does in the return.
 const STATES_MAX: usize = 50_000;
 
-/// Jobs that are read at one time in search of plans, and how often.
+/// The number of jobs that are read at a time when searching for plans.
 const JOBS_PER_PAGE: usize = 64;
+/// The maximum number of pages of jobs that are searched for plans.
 const PAGES_MAX: usize = 64;
 
-/// The answer while it is gathered.
+/// An accumulator that groups equal state results from many minions into one summary.
 struct Grouping {
     changes: Changes,
-    /// By the text of a result: its latest position in a run, and its entry.
+    /// The distinct results, keyed by their JSON text. Each has its highest position in any
+    /// minion's run order, and its entry in the summary.
     distinct: BTreeMap<String, (usize, Change)>,
+    /// The approximate size of the summary so far.
     bytes: usize,
 }
 
-/// The states of one return, in the order in which they ran; `None` if it holds something else.
+/// Parses the state results in a return's `value`, in the order in which they ran. Returns `None`
+/// if the value is not a map of state results, or has too many.
 pub fn states_of(value: &Value) -> Option<Vec<StateSummary>> {
     let mut entries: Vec<_> =
         value.as_object().filter(|states| states.len() <= STATES_MAX)?.iter().collect();
@@ -50,52 +54,55 @@ pub fn states_of(value: &Value) -> Option<Vec<StateSummary>> {
     entries.into_iter().map(|(tag, entry)| state_of(tag, entry)).collect()
 }
 
-/// What the job of `id` changed, or would, on the minions in `sight`; `None` if it is for none of
-/// them.
+/// Summarises what the job `id` changed, or would change if it is a plan, on the minions in
+/// `scope`. Returns `None` if the job does not exist or targets none of these minions.
+///
+/// Fails with `Large` if the distinct results are too large, and with `Store` if the tables cannot
+/// be read.
 pub fn changes(
-    state: &Tables,
+    tables: &Tables,
     presence: &Presence,
     id: PlanId,
-    sight: &Sight,
+    scope: &Sight,
 ) -> Result<Option<Changes>, ViewError> {
     let jid = id.jid;
-    let Some(held) = state.job(&jid)? else { return Ok(None) };
+    let Some(stored) = tables.job(&jid)? else { return Ok(None) };
 
-    // Returns that are recorded while this reads are left out, so that one time says what was
-    // shown.
-    let so_far = state.time().since(held.opened);
-    let within = id.within.map_or(so_far, |within| within.min(so_far));
-    let mut minions = state.progress(&jid)?;
+    // Ignore returns that are recorded while this function reads, so that a single cut-off time
+    // defines which returns were shown.
+    let age = tables.time().since(stored.opened);
+    let within = id.within.map_or(age, |within| within.min(age));
+
+    let mut minions = tables.progress(&jid)?;
     let targeted = minions.len();
-    minions.retain(|(_, minion, _)| sight.has(minion));
+    minions.retain(|(_, minion, _)| scope.has(minion));
     minions.sort_by(|one, other| one.1.cmp(&other.1));
     if minions.is_empty() {
         return Ok(None);
     }
 
-    let (changes, unchanged, errors, commands, absent) = Default::default();
-    let revisions = held.job.revisions.unwrap_or_default();
     let changes = Changes {
         jid,
         plan: None,
-        revisions,
-        changes,
-        unchanged,
-        errors,
-        commands,
-        missing: absent,
+        revisions: stored.job.revisions.unwrap_or_default(),
+        changes: Default::default(),
+        unchanged: Default::default(),
+        errors: Default::default(),
+        commands: Default::default(),
+        missing: Default::default(),
     };
 
+    // Group the returns recorded before the cut-off, and list all other minions as missing.
     let mut grouping = Grouping { changes, distinct: BTreeMap::new(), bytes: 0 };
-    let mut latest = held.opened;
+    let mut latest_return = stored.opened;
     for (ordinal, minion, progress) in minions.iter().cloned() {
-        match state.return_of(&jid, ordinal)? {
-            Some(record) if record.recorded.since(held.opened) <= within => {
-                latest = latest.max(record.recorded);
+        match tables.return_of(&jid, ordinal)? {
+            Some(record) if record.recorded.since(stored.opened) <= within => {
+                latest_return = latest_return.max(record.recorded);
                 grouping.add(&record);
             }
             late => {
-                let mut absent = missing(state, presence, minion, progress, jid, held.opened);
+                let mut absent = missing(tables, presence, minion, progress, jid, stored.opened);
                 if late.is_some() {
                     absent = Missing::new(absent.minion, absent.state, "it answered later");
                 }
@@ -107,53 +114,66 @@ pub fn changes(
     }
 
     let mut changes = grouping.finish();
-    let is_whole = changes.missing.is_empty() && minions.len() == targeted;
-    changes.plan = (held.job.function == PLAN)
-        .then_some(PlanId { jid, within: (!is_whole).then(|| latest.since(held.opened)) });
+
+    // If some targeted minions are not shown, the plan id includes the time of the last return
+    // shown. Applying the plan then skips minions that returned later.
+    let is_complete = changes.missing.is_empty() && minions.len() == targeted;
+    let cut_off = if is_complete { None } else { Some(latest_return.since(stored.opened)) };
+    changes.plan = (stored.job.function == PLAN).then_some(PlanId { jid, within: cut_off });
+
     changes.missing.extend(
-        explain_unmatched(state, &held.job.unmatched)
+        explain_unmatched(tables, &stored.job.unmatched)
             .into_iter()
-            .filter(|one| sight.has(&one.minion)),
+            .filter(|one| scope.has(&one.minion)),
     );
     Ok(Some(changes))
 }
 
-/// The drift of the minions in `sight`, by id: of each one's newest plan for each choice of SLS,
-/// among the newest few thousand jobs.
-pub fn drift(state: &Tables, sight: &Sight) -> Result<Vec<Drift>, ViewError> {
-    let seen = state.accepted().into_iter().filter(|(_, id)| sight.has(id));
-    let seen: RoaringBitmap = seen.map(|(ordinal, _)| ordinal.0).collect();
-    let mut unknown_by_call = BTreeMap::new();
-    let mut found = Vec::new();
+/// Returns the drift of the minions in `scope`, sorted by minion id.
+///
+/// For each minion and each distinct set of plan arguments (such as the SLS list), the drift comes
+/// from the newest such plan. Only the newest few thousand jobs are searched.
+///
+/// Fails with `Large` if the result is too large, and with `Store` if the tables cannot be read.
+pub fn drift(tables: &Tables, scope: &Sight) -> Result<Vec<Drift>, ViewError> {
+    let in_scope = tables.accepted().into_iter().filter(|(_, id)| scope.has(id));
+    let in_scope: RoaringBitmap = in_scope.map(|(ordinal, _)| ordinal.0).collect();
 
+    // For each set of plan arguments, the minions whose newest plan has not been found yet.
+    let mut unplanned_by_call = BTreeMap::new();
+    let mut drifts = Vec::new();
+
+    // Walk the state jobs from newest to oldest. `later_jobs` holds those already passed, which may
+    // have fixed the drift that an older plan shows.
     let mut later_jobs = Vec::new();
     let mut before = None;
     let mut bytes = 0;
     for _ in 0..PAGES_MAX {
-        let page = state.jobs(before, JOBS_PER_PAGE, false)?;
+        let page = tables.jobs(before, JOBS_PER_PAGE, false)?;
         let Some(last) = page.last() else { break };
         before = Some(last.jid);
 
         for job in page
             .iter()
-            .map(|held| &held.job)
+            .map(|stored| &stored.job)
             .filter(|job| catalog::is_in_state_module(&job.function))
         {
             if job.function == PLAN {
-                let call =
+                let call_hash =
                     blake3::hash(json!([job.arguments, job.keywords]).to_string().as_bytes());
-                let unknown =
-                    unknown_by_call.entry(*call.as_bytes()).or_insert_with(|| seen.clone());
-                for number in &*unknown & &job.targets {
-                    let Some(drift) = drift_of(state, job.jid, Ordinal(number), &later_jobs)?
+                let unplanned = unplanned_by_call
+                    .entry(*call_hash.as_bytes())
+                    .or_insert_with(|| in_scope.clone());
+                for number in &*unplanned & &job.targets {
+                    let Some(drift) = drift_of(tables, job.jid, Ordinal(number), &later_jobs)?
                     else {
                         continue;
                     };
 
                     bytes += json!(drift).to_string().len();
                     check_size(job.jid, bytes)?;
-                    unknown.remove(number);
-                    found.push(drift);
+                    unplanned.remove(number);
+                    drifts.push(drift);
                 }
             }
 
@@ -161,20 +181,23 @@ pub fn drift(state: &Tables, sight: &Sight) -> Result<Vec<Drift>, ViewError> {
         }
     }
 
-    found.sort_by(|one, other| one.minion.cmp(&other.minion));
-    found.dedup_by(|older, newer| older.minion == newer.minion && older.states.is_empty());
-    Ok(found)
+    // Sort by minion, and drop empty entries except for each minion's newest.
+    drifts.sort_by(|one, other| one.minion.cmp(&other.minion));
+    drifts.dedup_by(|older, newer| older.minion == newer.minion && older.states.is_empty());
+    Ok(drifts)
 }
 
-/// `None` if the minion made no plan in this job. What a later job has mended, or shows itself, is
-/// left out.
+/// Returns the drift that the plan `jid` found on one minion, or `None` if the minion returned no
+/// state results for it.
+///
+/// A state is left out if one of `later_jobs` has fixed it or reports its drift again.
 fn drift_of(
-    state: &Tables,
+    tables: &Tables,
     jid: JobId,
     ordinal: Ordinal,
     later_jobs: &[JobId],
 ) -> Result<Option<Drift>, StoreError> {
-    let Some(record) = state.return_of(&jid, ordinal)? else { return Ok(None) };
+    let Some(record) = tables.return_of(&jid, ordinal)? else { return Ok(None) };
     let Some(mut states) = states_of(&record.outcome.value) else { return Ok(None) };
     states.retain(StateSummary::is_drift);
 
@@ -184,12 +207,15 @@ fn drift_of(
         }
 
         let later =
-            state.return_of(run, ordinal)?.and_then(|record| states_of(&record.outcome.value));
-        let newer = later.iter().flatten().filter(|it| {
-            it.is_drift() || matches!(it.status, StateStatus::Changed | StateStatus::Unchanged)
+            tables.return_of(run, ordinal)?.and_then(|record| states_of(&record.outcome.value));
+        let newer = later.iter().flatten().filter(|summary| {
+            summary.is_drift()
+                || matches!(summary.status, StateStatus::Changed | StateStatus::Unchanged)
         });
-        let outdated: BTreeSet<_> = newer.map(|it| (&it.id, &it.function, &it.name)).collect();
-        states.retain(|it| !outdated.contains(&(&it.id, &it.function, &it.name)));
+        let outdated: BTreeSet<_> =
+            newer.map(|summary| (&summary.id, &summary.function, &summary.name)).collect();
+        states
+            .retain(|summary| !outdated.contains(&(&summary.id, &summary.function, &summary.name)));
     }
 
     Ok(Some(Drift { minion: record.minion, jid, checked: record.recorded, states }))
@@ -204,22 +230,22 @@ fn check_size(jid: JobId, bytes: usize) -> Result<(), ViewError> {
 }
 
 impl Grouping {
+    /// Adds one minion's return to the summary.
     fn add(&mut self, ReturnRecord { minion, outcome, .. }: &ReturnRecord) {
         let Some(states) = states_of(&outcome.value) else {
+            // The return has no state results, so list its text as an error of this minion.
             let messages = outcome
                 .value
                 .as_array()
                 .map_or(std::slice::from_ref(&outcome.value), Vec::as_slice);
             let message =
                 messages.iter().take(ERROR_CHARS_MAX).map(text).collect::<Vec<_>>().join("\n");
-            self.bytes += list_under(
-                &mut self.changes.errors,
-                format!("{message:.ERROR_CHARS_MAX$}"),
-                minion,
-            );
+            let truncated = format!("{message:.ERROR_CHARS_MAX$}");
+            self.bytes += list_under(&mut self.changes.errors, truncated, minion);
             return;
         };
 
+        // Collect the commands that the minion's templates and states ran.
         let entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
         let lists =
             entries.flat_map(|entry| [&entry["__template_commands__"], &entry["__commands__"]]);
@@ -231,20 +257,25 @@ impl Grouping {
             self.changes.unchanged.push(minion.clone());
         }
 
-        for (position, state) in
-            states.into_iter().enumerate().filter(|(_, it)| it.status != StateStatus::Unchanged)
+        // Merge every state that is not unchanged with the equal results of other minions.
+        for (position, state) in states
+            .into_iter()
+            .enumerate()
+            .filter(|(_, summary)| summary.status != StateStatus::Unchanged)
         {
-            let (latest, change) =
+            let (last_position, change) =
                 self.distinct.entry(json!(state).to_string()).or_insert_with_key(|text| {
                     self.bytes += text.len();
                     (position, Change { state, minions: Vec::new() })
                 });
-            *latest = position.max(*latest);
+            *last_position = position.max(*last_position);
             self.bytes += minion.as_str().len();
             change.minions.push(minion.clone());
         }
     }
 
+    /// Returns the summary, with its entries in run order. At equal positions, the entry with more
+    /// minions comes first.
     fn finish(self) -> Changes {
         let mut distinct: Vec<_> = self.distinct.into_values().collect();
         distinct
@@ -256,7 +287,8 @@ impl Grouping {
     }
 }
 
-/// Adds a minion to the list of a text, and gives the bytes that this takes.
+/// Adds `minion` to the list stored under the key `text`, and returns the approximate number of
+/// bytes added.
 fn list_under(
     lists: &mut BTreeMap<String, Vec<MinionId>>,
     text: String,
@@ -270,6 +302,8 @@ fn list_under(
     bytes + minion.as_str().len()
 }
 
+/// Parses one entry of a state return, whose `tag` has Salt's form `module_|-id_|-name_|-function`.
+/// Returns `None` if the entry is malformed.
 fn state_of(tag: &str, entry: &Value) -> Option<StateSummary> {
     let module = tag.split_once("_|-")?.0;
     let function = tag.rsplit_once("_|-")?.1;
@@ -288,6 +322,8 @@ fn state_of(tag: &str, entry: &Value) -> Option<StateSummary> {
         Some(true) => StateStatus::Unchanged,
     };
 
+    // Drop the details of a command that would keep equal results of different minions from
+    // merging.
     if let Some(changes) = changes.as_object_mut().filter(|_| module == "cmd") {
         changes.shift_remove("pid");
         changes.shift_remove("cmd");
@@ -305,9 +341,11 @@ fn state_of(tag: &str, entry: &Value) -> Option<StateSummary> {
     })
 }
 
+/// Converts a JSON value to text. A string has no quotes, and `null` becomes an empty string.
 fn text(value: &Value) -> String {
-    value.as_str().map_or_else(
-        || if value.is_null() { String::new() } else { value.to_string() },
-        str::to_owned,
-    )
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Null => String::new(),
+        Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string(),
+    }
 }

@@ -1,9 +1,11 @@
-//! Applied entries and presence as events, in Salt's tags and with Salt's field names.
+//! The cluster's event stream, which uses Salt's tags and field names.
 //!
-//! An event's revision is the index of the entry that caused it, the same at every master. Presence
-//! never enters the log: its events have revision zero and are what this master noticed, where they
-//! happen to fall among the others. So have its notices of clients and minions that ask too much of
-//! it.
+//! Most events come from applied log entries. The revision of such an event is the index of its
+//! entry, which is the same at every master.
+//!
+//! Presence changes never enter the log, and neither do notices about clients and minions that
+//! exceed limits. Their events have revision zero. They reflect only this master's view, and have
+//! no defined order relative to the other events.
 
 use crate::presence::{Change, Presence};
 use crate::watch::presence::of_change;
@@ -29,25 +31,26 @@ use std::sync::Arc;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
-/// Entries that a stream takes from the ring at one time.
+/// The number of log entries that a stream reads from the ring buffer at a time.
 const PAGE: usize = 64;
 
-/// The newest entries of the log, kept for those who watch.
+/// A shared buffer of the newest applied log entries, from which event streams read.
 #[derive(Clone)]
 pub struct Newest {
     ring: Arc<Mutex<Ring>>,
+    /// The signal that wakes the streams when entries are added.
     pushed: Arc<watch::Sender<()>>,
 }
 
 impl Newest {
-    /// Of `replica`, from now on.
+    /// Creates a buffer that receives every entry that `replica` applies from now on.
     pub fn of(replica: &dyn Replica) -> Self {
         let newest = Self { ring: Arc::new(Mutex::new(Ring::new(0))), pushed: Arc::default() };
-        let kept = newest.clone();
-        replica.observe(Box::new(move |entries| kept.push(entries)));
+        let observer = newest.clone();
+        replica.observe(Box::new(move |entries| observer.push(entries)));
 
-        // Under the lock: no entry behind this revision has been pushed yet, and none will be
-        // missed.
+        // Read the revision while holding the lock. No later entry can then have been pushed yet,
+        // so the reset loses none.
         let mut ring = newest.ring.lock();
         ring.reset(replica.revision().0);
         drop(ring);
@@ -64,6 +67,7 @@ impl Newest {
     }
 }
 
+/// The state of one event stream: its position in the log and its subscriptions.
 struct Source {
     replica: Arc<dyn Replica>,
     newest: Newest,
@@ -72,12 +76,15 @@ struct Source {
     changes: broadcast::Receiver<Change>,
     notices: broadcast::Receiver<Notice>,
     quarantined: Option<broadcast::Receiver<(MasterId, String)>>,
+    /// The events that are ready to be sent.
     queue: VecDeque<Event>,
 }
 
-/// Everything that happens behind `from`, or from now on. Where events of the log have gone that
-/// the watcher has not seen, it is told so by an event `salt/gap`; where it fell behind with what
-/// is in no log, by `salt/lag`.
+/// Streams all events after the cursor `from`, or from now on if `from` is `None`.
+///
+/// A `salt/gap` event reports that log events were dropped from the buffer before the watcher read
+/// them. A `salt/lag` event reports that the watcher missed events that are not in the log, such as
+/// presence changes.
 pub fn events(
     replica: Arc<dyn Replica>,
     newest: Newest,
@@ -108,18 +115,21 @@ pub fn events(
 }
 
 impl Source {
+    /// Waits for the next event. Returns `None` once the master shuts down.
     async fn next(&mut self) -> Option<Event> {
         loop {
             if let Some(event) = self.queue.pop_front() {
                 return Some(event);
             }
 
-            // Before it looks: what is pushed while it does wakes it again.
+            // Mark the signal as seen before reading, so that entries pushed during the read wake
+            // this stream again.
             self.pushed.borrow_and_update();
             if self.read() {
                 continue;
             }
 
+            // The log has nothing new. Wait for the first of all event sources.
             let now = self.replica.now();
             tokio::select! {
                 pushed = self.pushed.changed() => pushed.ok()?,
@@ -129,18 +139,23 @@ impl Source {
                     Err(RecvError::Closed) => return None,
                 },
                 change = self.changes.recv() => match change {
-                    Ok(change) => self.queue.extend(of_change(&change, self.replica.tables(), self.replica.now())),
+                    Ok(change) => {
+                        let events = of_change(&change, self.replica.tables(), self.replica.now());
+                        self.queue.extend(events);
+                    }
                     Err(RecvError::Lagged(missed)) => self.queue.push_back(lag(missed, now)),
                     Err(RecvError::Closed) => return None,
                 },
                 (master, cause) = next_quarantined(&mut self.quarantined) => {
-                    self.queue.extend(of_quarantined(master, &cause, self.replica.tables(), self.replica.now()));
+                    let tables = self.replica.tables();
+                    self.queue.extend(of_quarantined(master, &cause, tables, self.replica.now()));
                 }
             }
         }
     }
 
-    /// Takes what the ring has behind the cursor; whether there was anything.
+    /// Queues the events of the next buffered log entries after the cursor, or a gap event if those
+    /// entries were dropped. Returns `false` if there was nothing to read.
     fn read(&mut self) -> bool {
         let page = self.newest.ring.lock().after(self.cursor, PAGE);
         match page {
@@ -166,13 +181,15 @@ impl Source {
     }
 }
 
-/// The id under which an event is sent: its place in the log. None for what is in no log.
+/// Returns the id with which `event` is sent, which is its position in the log. Returns `None` for
+/// an event that does not come from the log.
 pub fn id_of(event: &Event) -> Option<Cursor> {
     (event.revision.0 > 0)
         .then_some(Cursor { revision: event.revision.0, position: event.position })
 }
 
-/// Events that the watcher has not seen are no longer held here. Its own id is where it may go on.
+/// Builds the `salt/gap` event, which reports that the events between `after` and the entry `floor`
+/// are no longer buffered. The event's own id is the cursor at which the watcher can resume.
 fn gap(after: Cursor, floor: u64, time: LogicalTime) -> Event {
     let data = json!({
         "after": after.to_string(),
@@ -186,33 +203,36 @@ fn gap(after: Cursor, floor: u64, time: LogicalTime) -> Event {
     Event { tag: "salt/gap".into(), revision: LogIndex(revision), position, time, data }
 }
 
-/// The next master that says that it takes part no more. One that was missed stands in the
-/// cluster's status.
+/// Waits until a master reports that it has quarantined itself, and returns its id and reason.
+/// Never completes if there is no subscription.
+///
+/// Missed reports are skipped, because the cluster status also shows quarantined masters.
 async fn next_quarantined(
-    told: &mut Option<broadcast::Receiver<(MasterId, String)>>,
+    subscription: &mut Option<broadcast::Receiver<(MasterId, String)>>,
 ) -> (MasterId, String) {
     loop {
-        match told {
+        match subscription {
             None => return std::future::pending().await,
             Some(receiver) => match receiver.recv().await {
-                Ok(news) => return news,
+                Ok(report) => return report,
                 Err(RecvError::Lagged(_)) => {}
-                Err(RecvError::Closed) => *told = None,
+                Err(RecvError::Closed) => *subscription = None,
             },
         }
     }
 }
 
-/// The event of a master that quarantined itself, as this master was told.
+/// Builds the event for a master that has quarantined itself. Returns `None` if the master list
+/// does not contain it.
 fn of_quarantined(
     master: MasterId,
-    cause: &str,
-    state: &Tables,
+    reason: &str,
+    tables: &Tables,
     time: LogicalTime,
 ) -> Option<Event> {
-    let master_list = state.master_list()?.peek().ok()?;
+    let master_list = tables.master_list()?.peek().ok()?;
     let name = &master_list.master(master)?.name;
-    let data = json!({ "id": master, "name": name, "quarantined": cause, "_stamp": time });
+    let data = json!({ "id": master, "name": name, "quarantined": reason, "_stamp": time });
     Some(Event {
         tag: format!("salt/master/{name}"),
         revision: LogIndex(0),
@@ -222,6 +242,8 @@ fn of_quarantined(
     })
 }
 
+/// Builds the `salt/lag` event, which reports the number of missed messages that are not in the
+/// log.
 fn lag(missed: u64, time: LogicalTime) -> Event {
     Event {
         tag: "salt/lag".into(),
@@ -232,17 +254,17 @@ fn lag(missed: u64, time: LogicalTime) -> Event {
     }
 }
 
-/// The event of something that this master noticed about a client or minion that asks too much, or
-/// about itself.
+/// Builds the event for one of this master's notices, about a client or minion that exceeds a limit
+/// or about the master itself.
 fn of_notice(notice: Notice, time: LogicalTime) -> Event {
     Event { tag: notice.tag, revision: LogIndex(0), position: 0, time, data: notice.data }
 }
 
-/// The events of one applied entry. `state` gives what an effect only names: functions, operators,
-/// ids.
-pub fn of_entry(entry: &AppliedEntry, state: &Tables) -> Vec<Event> {
+/// Converts the effects of one applied log entry into events. Details that the effects lack, such
+/// as function names, users and minion ids, are read from `tables`.
+pub fn of_entry(entry: &AppliedEntry, tables: &Tables) -> Vec<Event> {
     let mut events = Vec::new();
-    let mut event = |tag: String, mut data: Value| {
+    let mut emit = |tag: String, mut data: Value| {
         if let Value::Object(fields) = &mut data {
             fields.insert("_stamp".into(), json!(entry.time));
         }
@@ -254,53 +276,55 @@ pub fn of_entry(entry: &AppliedEntry, state: &Tables) -> Vec<Event> {
     let mut jobs = BTreeMap::new();
     for effect in &entry.effects {
         match effect {
-            Effect::Key { record, deleted } => event("salt/key".into(), key_data(record, *deleted)),
+            Effect::Key { record, deleted } => emit("salt/key".into(), key_data(record, *deleted)),
             Effect::JobOpened { job, jid } => {
                 if let Ok(job) = job.peek() {
-                    event(format!("salt/job/{jid}/new"), new_data(&job, state));
+                    emit(format!("salt/job/{jid}/new"), new_data(&job, tables));
                 }
             }
             Effect::Returned { record } => {
                 let tag = format!("salt/job/{}/ret/{}", record.jid, record.minion);
-                // An entry carries hundreds of returns, often of one job: it is read once.
-                let job = jobs.entry(record.jid).or_insert_with(|| job_of(record.jid, state));
-                event(tag, return_data(record, job.as_ref()));
+                // An entry may carry hundreds of returns, often of the same job, so each job is
+                // read only once.
+                let job = jobs.entry(record.jid).or_insert_with(|| job_of(record.jid, tables));
+                emit(tag, return_data(record, job.as_ref()));
             }
             Effect::Facts { minion } => {
-                event(format!("salt/minion/{minion}/refresh"), json!({ "id": minion }))
+                emit(format!("salt/minion/{minion}/refresh"), json!({ "id": minion }))
             }
             Effect::Mine { minion, functions } => {
-                event(
+                emit(
                     format!("salt/mine/{minion}"),
                     json!({ "id": minion, "functions": functions }),
                 );
             }
             Effect::MasterList { master_list } => {
                 for (tag, data) in master_list_data(master_list) {
-                    event(tag, data);
+                    emit(tag, data);
                 }
             }
             Effect::Files { tree, environment, commit } => {
                 let data = json!({ "tree": tree, "saltenv": environment, "commit": commit });
-                event(format!("salt/fileserver/{tree}/update"), data);
+                emit(format!("salt/fileserver/{tree}/update"), data);
             }
             Effect::Settings { settings } => {
-                event("salt/config".into(), json!({ "settings": settings }))
+                emit("salt/config".into(), json!({ "settings": settings }))
             }
             Effect::Released { jid, ordinals } => {
-                event(format!("salt/job/{jid}/batch"), batch_data(*jid, ordinals, state));
+                emit(format!("salt/job/{jid}/batch"), batch_data(*jid, ordinals, tables));
             }
             Effect::JobStands { jid, stand, by } => {
-                let word = match (stand.end_reason, stand.paused) {
+                let action = match (stand.end_reason, stand.paused) {
                     (Some(EndReason::Killed), _) => "killed",
                     (Some(EndReason::Failhard), _) => "failhard",
                     (None, true) => "paused",
                     (None, false) => "resumed",
                 };
-                event(format!("salt/job/{jid}/{word}"), json!({ "jid": jid, "user": by }));
+                emit(format!("salt/job/{jid}/{action}"), json!({ "jid": jid, "user": by }));
             }
-            Effect::JobDone { jid } => event(format!("salt/job/{jid}/done"), json!({ "jid": jid })),
-            // Steps between these: their ends are told. A snapshot is told as a gap.
+            Effect::JobDone { jid } => emit(format!("salt/job/{jid}/done"), json!({ "jid": jid })),
+            // The intermediate steps of a job produce no events. An installed snapshot is reported
+            // as a gap instead.
             Effect::JobAccepted { .. } | Effect::Settled { .. } | Effect::Replaced => {}
         }
     }
@@ -308,6 +332,7 @@ pub fn of_entry(entry: &AppliedEntry, state: &Tables) -> Vec<Event> {
     events
 }
 
+/// Builds the data of a `salt/key` event.
 fn key_data(record: &KeyRecord, deleted: bool) -> Value {
     let act = match record.state {
         _ if deleted => "delete",
@@ -327,9 +352,10 @@ fn key_data(record: &KeyRecord, deleted: bool) -> Value {
     })
 }
 
-fn new_data(job: &Job, state: &Tables) -> Value {
+/// Builds the data of a `salt/job/<jid>/new` event.
+fn new_data(job: &Job, tables: &Tables) -> Value {
     let mut minions: Vec<MinionId> =
-        job.targets.iter().filter_map(|ordinal| state.name_of(Ordinal(ordinal))).collect();
+        job.targets.iter().filter_map(|ordinal| tables.name_of(Ordinal(ordinal))).collect();
     minions.sort();
 
     let mut data = json!({
@@ -348,18 +374,20 @@ fn new_data(job: &Job, state: &Tables) -> Value {
     data
 }
 
-/// The trace that a job is a part of, where there is one: Salt's events know of none.
+/// Adds the job's `traceparent` to the event `data`, if the job has one. Salt's events have no such
+/// field.
 fn put_trace(data: &mut Value, job: &Job) {
     if let (Value::Object(fields), Some(trace)) = (data, &job.trace) {
         fields.insert("traceparent".into(), json!(trace));
     }
 }
 
-fn job_of(jid: JobId, state: &Tables) -> Option<Job> {
-    state.signed_job(&jid).ok().flatten().and_then(|signed| signed.peek().ok())
+fn job_of(jid: JobId, tables: &Tables) -> Option<Job> {
+    tables.signed_job(&jid).ok().flatten().and_then(|signed| signed.peek().ok())
 }
 
-/// A return whose job was purged is told without what only the job knew.
+/// Builds the data of a `salt/job/<jid>/ret/<minion>` event. `job` is `None` if the job was purged,
+/// and the fields that come from it are then null.
 fn return_data(record: &ReturnRecord, job: Option<&Job>) -> Value {
     let outcome = &record.outcome;
     let mut data = json!({
@@ -383,27 +411,35 @@ fn return_data(record: &ReturnRecord, job: Option<&Job>) -> Value {
     data
 }
 
-/// Whose turn has come, and how far the job is now.
-fn batch_data(jid: JobId, ordinals: &RoaringBitmap, state: &Tables) -> Value {
+/// Builds the data of a `salt/job/<jid>/batch` event: the minions that just got a slot, and the
+/// numbers of queued and running minions.
+fn batch_data(jid: JobId, ordinals: &RoaringBitmap, tables: &Tables) -> Value {
     let mut minions: Vec<MinionId> =
-        ordinals.iter().filter_map(|ordinal| state.name_of(Ordinal(ordinal))).collect();
+        ordinals.iter().filter_map(|ordinal| tables.name_of(Ordinal(ordinal))).collect();
     minions.sort();
 
-    let stands = state.batch_of(&jid);
+    let status = tables.batch_of(&jid);
     json!({
         "jid": jid,
         "minions": minions,
-        "held": stands.map(|batch| batch.held),
-        "running": stands.map(|batch| batch.running),
+        "held": status.map(|batch| batch.held),
+        "running": status.map(|batch| batch.running),
     })
 }
 
+/// Builds the tag and data of one `salt/master/<name>` event for each master in the list.
 fn master_list_data(master_list: &Signed<MasterList>) -> Vec<(String, Value)> {
     let Ok(master_list) = master_list.peek() else { return Vec::new() };
     let version = (master_list.generation, master_list.version);
     let data = |master: &MasterRecord| {
-        let data = json!({ "id": master.id, "name": master.name, "state": master.state, "region": master.region,
-            "zone": master.zone, "master_list": version });
+        let data = json!({
+            "id": master.id,
+            "name": master.name,
+            "state": master.state,
+            "region": master.region,
+            "zone": master.zone,
+            "master_list": version,
+        });
         (format!("salt/master/{}", master.name), data)
     };
     master_list.masters.iter().map(data).collect()
@@ -431,17 +467,27 @@ mod tests {
                 .0
         };
 
+        // Apply more entries than an ordinary subscription can hold.
         let applied: Vec<_> = (0..1100).map(submit).collect();
         assert!(
             matches!(subscriber.recv().await, Err(RecvError::Lagged(_))),
             "the burst was too short"
         );
 
-        let held = |behind| newest.ring.lock().after(Cursor::behind(behind), usize::MAX);
+        // The buffer still has all of them, but nothing from before its creation.
+        let entries_after = |index| newest.ring.lock().after(Cursor::behind(index), usize::MAX);
         assert_eq!(
-            held(before).expect("no gap").iter().map(|entry| entry.index).collect::<Vec<_>>(),
+            entries_after(before)
+                .expect("no gap")
+                .iter()
+                .map(|entry| entry.index)
+                .collect::<Vec<_>>(),
             applied
         );
-        assert_eq!(held(before - 1).err(), Some(Gap { floor: before }), "it began with the master");
+        assert_eq!(
+            entries_after(before - 1).err(),
+            Some(Gap { floor: before }),
+            "it began with the master"
+        );
     }
 }

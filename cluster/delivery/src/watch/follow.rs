@@ -1,9 +1,9 @@
-//! A running job as a stream: what is recorded, then what is applied from now on, `Done` at the
-//! end.
+//! A live stream of one job. It yields the recorded returns, then new ones as they are applied, and
+//! finally `Done`.
 //!
-//! **Invariants.** The subscription begins before the tables are read, so nothing falls between
-//! them; what comes twice for that reason is told once. A minion's return is told once; that it is
-//! missing at most once, and never after its return.
+//! **Invariants.** The subscription to applied entries begins before the tables are read, so
+//! nothing is missed in between. Duplicates from this overlap are removed. Each minion's return is
+//! sent once. A minion is reported as missing at most once, and never after its return.
 
 use crate::presence::Presence;
 use crate::watch::view::{master_list_of, missing, return_view};
@@ -21,20 +21,22 @@ use std::sync::Arc;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
-/// What a watcher was told of one minion.
+/// The last event that a job's stream has queued about one minion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Sent {
     Missing,
     Returned,
 }
 
-/// What is to be told next. Of a return that is recorded only its number is kept: a job's returns
-/// together may be longer than memory, and a watcher reads as slowly as it likes.
+/// An item that waits to be sent to a job's watcher.
 enum Telling {
     Event(JobEvent),
+    /// A recorded return, which is read from the tables only when it is sent. A job's returns
+    /// together may not fit in memory, and a watcher may read arbitrarily slowly.
     Recorded(Ordinal),
 }
 
+/// The state of one job's stream.
 struct Follower {
     replica: Arc<dyn Replica>,
     presence: Presence,
@@ -43,12 +45,16 @@ struct Follower {
     master_list: Option<MasterList>,
     effects: broadcast::Receiver<Arc<AppliedEntry>>,
     names: BTreeMap<Ordinal, MinionId>,
+    /// The last event queued for each minion, used to avoid duplicates.
     told: BTreeMap<Ordinal, Sent>,
     queue: VecDeque<Telling>,
     done: bool,
 }
 
-/// Follows the job `jid`; `None` if the truth has no such job here.
+/// Opens a stream of the returns of the job `jid`. Returns `None` if this master's tables have no
+/// such job.
+///
+/// Fails if the tables cannot be read.
 pub fn follow(
     replica: Arc<dyn Replica>,
     presence: Presence,
@@ -79,6 +85,8 @@ pub fn follow(
 }
 
 impl Follower {
+    /// Waits for the job's next event. Returns `None` after `Done`, or if the job can no longer be
+    /// read.
     async fn next(&mut self) -> Option<JobEvent> {
         loop {
             match self.queue.pop_front() {
@@ -89,7 +97,7 @@ impl Follower {
                             let view = return_view(&record, self.master_list.as_ref());
                             return Some(JobEvent::Return { minion: record.minion, view });
                         }
-                        // Purged meanwhile, with its job.
+                        // The return was purged in the meantime, together with its job.
                         Ok(None) => continue,
                         Err(error) => {
                             tracing::error!(jid = %self.jid, %error, "a return cannot be read");
@@ -104,13 +112,15 @@ impl Follower {
                 return None;
             }
 
-            let missed = match self.effects.recv().await {
+            // The queue is empty, so wait for the next log entry. If entries were missed or a
+            // snapshot was installed, catch up from the tables.
+            let needs_replay = match self.effects.recv().await {
                 Ok(entry) => self.handle_entry(&entry),
                 Err(RecvError::Lagged(_)) => true,
                 Err(RecvError::Closed) => return None,
             };
 
-            if missed {
+            if needs_replay {
                 match self.replay() {
                     Ok(true) => {}
                     Ok(false) => return None,
@@ -123,18 +133,20 @@ impl Follower {
         }
     }
 
-    /// Tells what the tables hold and was not told yet. False if the job is not there.
+    /// Queues events for everything in the tables that has not been reported yet. Returns `false`
+    /// if the job does not exist.
     fn replay(&mut self) -> Result<bool, StoreError> {
-        let state = Arc::clone(self.replica.tables());
+        let tables = Arc::clone(self.replica.tables());
         let revision = self.replica.revision();
 
-        // Read first: whatever is recorded once the job is done is in the answers read after it.
-        let Some(held) = state.job(&self.jid)? else { return Ok(false) };
-        self.opened = held.opened;
-        self.master_list = master_list_of(&state);
+        // Read the job before its returns. If the job is done, the later read then includes all of
+        // them.
+        let Some(stored) = tables.job(&self.jid)? else { return Ok(false) };
+        self.opened = stored.opened;
+        self.master_list = master_list_of(&tables);
 
-        let standing = state.progress(&self.jid)?;
-        for (ordinal, minion, progress) in standing {
+        let minions = tables.progress(&self.jid)?;
+        for (ordinal, minion, progress) in minions {
             let recorded =
                 matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted);
             if recorded && self.told.insert(ordinal, Sent::Returned) != Some(Sent::Returned) {
@@ -144,7 +156,7 @@ impl Follower {
             self.handle_settled(ordinal, progress);
         }
 
-        if held.done.is_some() {
+        if stored.done.is_some() {
             self.finish(revision);
         } else {
             self.handle_batch();
@@ -153,7 +165,8 @@ impl Follower {
         Ok(true)
     }
 
-    /// Says whether the tables have to be read anew.
+    /// Queues the events for the effects of `entry` that concern this job. Returns `true` if the
+    /// entry installed a snapshot, in which case the tables must be read again.
     fn handle_entry(&mut self, entry: &AppliedEntry) -> bool {
         let mut replaced = false;
         for effect in &entry.effects {
@@ -198,6 +211,8 @@ impl Follower {
         }
     }
 
+    /// Reports a minion as missing if `progress` shows that the job ended for it without a return.
+    /// Does nothing if the minion was already reported.
     fn handle_settled(&mut self, ordinal: Ordinal, progress: Progress) {
         match progress {
             Progress::Expired
@@ -207,13 +222,13 @@ impl Follower {
             | Progress::Superseded
             | Progress::Killed => {}
             Progress::Waiting | Progress::Accepted | Progress::Held => return,
-            // Told with the return itself.
+            // These are reported with the return itself.
             Progress::Returned | Progress::Failed | Progress::Interrupted => return,
         }
 
         let Some(minion) = self.names.get(&ordinal) else { return };
-        if let Entry::Vacant(untold) = self.told.entry(ordinal) {
-            untold.insert(Sent::Missing);
+        if let Entry::Vacant(unreported) = self.told.entry(ordinal) {
+            unreported.insert(Sent::Missing);
             let missing = missing(
                 self.replica.tables(),
                 &self.presence,
@@ -226,8 +241,8 @@ impl Follower {
         }
     }
 
-    /// Says how far a batch job is. What waits to be told of that already is told newer: a reader
-    /// that is slow hears the last.
+    /// Queues the current progress of a batch job. If the last queued event is also batch progress,
+    /// it is overwritten, so that a slow watcher gets only the newest.
     fn handle_batch(&mut self) {
         let Some(batch) = self.replica.tables().batch_of(&self.jid) else { return };
         if let Some(Telling::Event(JobEvent::Batch(last))) = self.queue.back_mut() {

@@ -1,9 +1,12 @@
-//! One minion's part of a job, step by step: decisions and their times come from the truth, the
-//! minion's location from presence.
+//! The step-by-step history of one minion's part in a job.
 //!
-//! Pure: [`Known`] goes in, a [`JobHistory`] comes out. The truth keeps one row a minion, where it
-//! stands and since when, so the time of an acceptance is gone once the result is there; the
-//! history then says how long the function ran instead.
+//! [`known`] gathers the facts. Decisions and their times come from the replicated tables, and the
+//! minion's location comes from presence. The pure function [`history`] turns these facts into a
+//! [`JobHistory`].
+//!
+//! The tables store only one row per minion, with its current progress and the time of the last
+//! change. The time of acceptance is therefore lost once the return arrives. The history then shows
+//! how long the function ran instead.
 
 use crate::presence::Whereabouts;
 use saltern_store::{StoreError, Tables};
@@ -14,64 +17,68 @@ use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::master::MasterList;
 use saltern_wire::{JobId, LogIndex, LogicalTime, MinionId};
 
-/// What is known of one minion's part.
+/// The facts about one minion's part in a job, from which its history is built.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Known {
-    /// Which job.
+    /// The job's id.
     pub jid: JobId,
-    /// Which minion.
+    /// The minion's id.
     pub minion: MinionId,
-    /// What was to run.
+    /// The function that the job calls.
     pub function: String,
-    /// Who asked.
+    /// The user who submitted the job.
     pub user: String,
-    /// The name of the master that took it.
+    /// The name of the master at which the job was submitted.
     pub by: String,
-    /// When it was taken.
+    /// The time at which the job was opened.
     pub opened: LogicalTime,
-    /// The entry that opened it.
+    /// The index of the log entry that opened the job.
     pub revision: LogIndex,
-    /// For how many minions it is.
+    /// The number of minions that the job targets.
     pub targeted: u64,
-    /// How long it may be accepted, in milliseconds. In a batch this counts from the beginning of
-    /// the minion's turn.
+    /// The time that the minion has to accept the job, in milliseconds. In a batch job, it starts
+    /// when the minion gets its slot.
     pub ttl_ms: u64,
-    /// Whether it goes to so many minions at a time.
+    /// Whether the job runs in batches.
     pub batched: bool,
-    /// Where it stands, since when.
+    /// The minion's progress in the job, and the time at which that last changed.
     pub progress: (Progress, LogicalTime),
-    /// When the minion enrolled as it is now.
+    /// The time at which the minion's current incarnation (its installation) was first recorded.
     pub enrolled: Option<LogicalTime>,
-    /// Its recorded answer, with the name of the master that carried it into the log.
+    /// The minion's recorded return, with the name of the master that wrote it to the log.
     pub answer: Option<(ReturnRecord, String)>,
-    /// Pieces of answers that contradict the recorded one.
+    /// The number of parts of later returns that contradict the recorded one.
     pub conflicts: usize,
-    /// When two agents were found under its key, if no operator has decided since.
+    /// The time at which two agents were found to use the minion's key, unless an operator has
+    /// resolved that since.
     pub cloned: Option<LogicalTime>,
-    /// Where it is.
+    /// The minion's presence.
     pub whereabouts: Whereabouts,
-    /// The name of the master it is at.
+    /// The name of the master to which the minion is or was last attached.
     pub at: Option<String>,
-    /// How long the masters wait before they offer it again, in milliseconds.
+    /// The interval at which masters repeat the offer of a job, in milliseconds.
     pub offer_again_ms: u64,
 }
 
-/// What this master's tables and presence know; `None` if the job is not here or not for the
-/// minion.
+/// Gathers the facts about the part of `minion` in the job `jid`. Returns `None` if the job does
+/// not exist or does not target the minion.
+///
+/// Fails if the tables cannot be read.
 pub fn known(
-    state: &Tables,
+    tables: &Tables,
     whereabouts: Whereabouts,
     master_list: Option<&MasterList>,
     jid: JobId,
     minion: &MinionId,
 ) -> Result<Option<Known>, StoreError> {
-    let Some(ordinal) = state.ordinal_of(minion) else { return Ok(None) };
-    let (Some(job), Some(progress)) = (state.job(&jid)?, state.progress_of(&jid, ordinal)?) else {
+    let Some(ordinal) = tables.ordinal_of(minion) else { return Ok(None) };
+    let (Some(job), Some(progress)) = (tables.job(&jid)?, tables.progress_of(&jid, ordinal)?)
+    else {
         return Ok(None);
     };
 
     let name = |id| super::view::master_name(id, master_list);
-    let answer = state.return_of(&jid, ordinal)?.map(|record| {
+    let answer = tables.return_of(&jid, ordinal)?.map(|record| {
         let via = name(record.via);
         (record, via)
     });
@@ -90,46 +97,44 @@ pub fn known(
         }),
         batched: job.batch.is_some(),
         progress,
-        enrolled: state.facts(minion)?.map(|facts| facts.enrolled),
+        enrolled: tables.facts(minion)?.map(|facts| facts.enrolled),
         answer,
-        conflicts: state.conflicts_of(&jid, ordinal)?,
-        cloned: state.cloned_since(minion),
+        conflicts: tables.conflicts_of(&jid, ordinal)?,
+        cloned: tables.cloned_since(minion),
         at: whereabouts.master.map(name),
         whereabouts,
-        offer_again_ms: state.settings().offer_again_ms,
+        offer_again_ms: tables.settings().offer_again_ms,
     }))
 }
 
-/// The history.
-pub fn history(known: &Known) -> JobHistory {
-    let Known { jid, minion, progress: (state, _), .. } = known;
-    let mut steps = vec![opened(known)];
-    steps.extend(turn(known));
-    steps.extend(middle(known));
+/// Builds the history of a minion's part in a job, with advice for the operator if the job is stuck
+/// or has ended without a result.
+pub fn history(facts: &Known) -> JobHistory {
+    let Known { jid, minion, progress: (state, _), .. } = facts;
+    let mut steps = vec![opened(facts)];
+    steps.extend(turn(facts));
+    steps.extend(middle(facts));
 
-    if known.conflicts > 0 {
+    if facts.conflicts > 0 {
         let text = format!(
             "{} pieces of another answer came later and are kept beside the recorded one: \
              the first answer counts",
-            known.conflicts
+            facts.conflicts
         );
         steps.push(HistoryStep { at: None, step: HistoryStepKind::Conflict, text });
     }
 
-    let cloned = known.cloned.filter(|_| known.answer.is_none());
-    steps.extend(cloned.map(|since| {
-        step(Some(since), HistoryStepKind::Presence, format!("{minion} is {CLONED}"))
-    }));
+    // A cloned key matters only while the minion has not returned.
+    let cloned = facts.cloned.filter(|_| facts.answer.is_none());
+    if let Some(since) = cloned {
+        steps.push(step(Some(since), HistoryStepKind::Presence, format!("{minion} is {CLONED}")));
+    }
 
-    steps.extend(
-        known
-            .whereabouts
-            .trouble
-            .iter()
-            .map(|trouble| step(None, HistoryStepKind::Presence, trouble)),
-    );
+    if let Some(trouble) = &facts.whereabouts.trouble {
+        steps.push(step(None, HistoryStepKind::Presence, trouble));
+    }
 
-    let remedy = cloned.map(|_| remedy_for_clone(minion)).or_else(|| remedy(known));
+    let remedy = cloned.map(|_| remedy_for_clone(minion)).or_else(|| remedy(facts));
     JobHistory { jid: *jid, minion: minion.clone(), state: *state, steps, remedy }
 }
 
@@ -137,23 +142,26 @@ fn step(at: Option<LogicalTime>, step: HistoryStepKind, text: impl Into<String>)
     HistoryStep { at, step, text: text.into() }
 }
 
-fn opened(known: &Known) -> HistoryStep {
-    let Known { user, by, function, targeted, revision, .. } = known;
+/// Returns the first step of a history, which describes the job's submission.
+fn opened(facts: &Known) -> HistoryStep {
+    let Known { user, by, function, targeted, revision, .. } = facts;
     let minions =
         if *targeted == 1 { "1 minion".to_owned() } else { format!("{targeted} minions") };
     let text = format!(
         "{user} asked {by} to run {function} on {minions}; \
          a majority had it on disk at revision {revision}"
     );
-    step(Some(known.opened), HistoryStepKind::Opened, text)
+    step(Some(facts.opened), HistoryStepKind::Opened, text)
 }
 
-fn turn(known: &Known) -> Option<HistoryStep> {
-    if !known.batched {
+/// Returns the step that describes whether the minion has had its slot in the batch, or `None` if
+/// the job is not batched.
+fn turn(facts: &Known) -> Option<HistoryStep> {
+    if !facts.batched {
         return None;
     }
 
-    match known.progress {
+    match facts.progress {
         (Progress::Held, _) => Some(step(
             None,
             HistoryStepKind::Slot,
@@ -170,11 +178,11 @@ fn turn(known: &Known) -> Option<HistoryStep> {
     }
 }
 
-/// Where the minion is, in a sentence.
-fn presence(known: &Known) -> HistoryStep {
-    let minion = &known.minion;
-    let at = known.at.as_deref().unwrap_or("a master");
-    match (known.whereabouts.presence, known.whereabouts.since) {
+/// Returns the step that describes to which master the minion is attached, if any.
+fn presence(facts: &Known) -> HistoryStep {
+    let minion = &facts.minion;
+    let at = facts.at.as_deref().unwrap_or("a master");
+    match (facts.whereabouts.presence, facts.whereabouts.since) {
         (Presentness::Connected, since) => step(
             since,
             HistoryStepKind::Presence,
@@ -198,27 +206,29 @@ fn presence(known: &Known) -> HistoryStep {
     }
 }
 
-fn middle(known: &Known) -> Vec<HistoryStep> {
-    let (progress, since) = known.progress;
-    let minion = &known.minion;
+/// Returns the steps that describe the minion's current progress in the job: what is still awaited,
+/// or how the job ended for it.
+fn middle(facts: &Known) -> Vec<HistoryStep> {
+    let (progress, since) = facts.progress;
+    let minion = &facts.minion;
     match progress {
-        Progress::Returned | Progress::Failed | Progress::Interrupted => answered(known),
-        Progress::Held => vec![presence(known)],
+        Progress::Returned | Progress::Failed | Progress::Interrupted => answered(facts),
+        Progress::Held => vec![presence(facts)],
         Progress::Waiting => {
-            let offered = if known.batched { "its turn came" } else { "the job was opened" };
-            let text = match known.whereabouts.presence {
+            let ttl_start = if facts.batched { "its turn came" } else { "the job was opened" };
+            let text = match facts.whereabouts.presence {
                 Presentness::Connected => format!(
                     "not accepted yet: its master offers it again every {} ms until {} ms after \
-                     {offered}",
-                    known.offer_again_ms, known.ttl_ms
+                     {ttl_start}",
+                    facts.offer_again_ms, facts.ttl_ms
                 ),
                 Presentness::Disconnected | Presentness::Unknown => format!(
                     "not delivered: whichever master it attaches to offers it, \
-                     until {} ms after {offered}",
-                    known.ttl_ms
+                     until {} ms after {ttl_start}",
+                    facts.ttl_ms
                 ),
             };
-            vec![presence(known), step(None, HistoryStepKind::Delivery, text)]
+            vec![presence(facts), step(None, HistoryStepKind::Delivery, text)]
         }
         Progress::Accepted => vec![
             step(
@@ -226,11 +236,11 @@ fn middle(known: &Known) -> Vec<HistoryStep> {
                 HistoryStepKind::Accepted,
                 format!("{minion} had it on its disk, and runs it or is about to"),
             ),
-            presence(known),
+            presence(facts),
             step(
                 None,
                 HistoryStepKind::Delivery,
-                match known.whereabouts.presence {
+                match facts.whereabouts.presence {
                     Presentness::Connected => "its result is waited for",
                     Presentness::Disconnected | Presentness::Unknown => {
                         "its result is kept on its disk until a master with a quorum has committed \
@@ -239,27 +249,27 @@ fn middle(known: &Known) -> Vec<HistoryStep> {
                 },
             ),
         ],
-        Progress::Expired if known.batched => {
+        Progress::Expired if facts.batched => {
             let text = format!(
                 "expired: {minion} did not claim its slot within {} ms, so it never started",
-                known.ttl_ms
+                facts.ttl_ms
             );
-            vec![presence(known), step(Some(since), HistoryStepKind::Ended, text)]
+            vec![presence(facts), step(Some(since), HistoryStepKind::Ended, text)]
         }
         Progress::Expired => {
             let text = format!(
                 "expired: the cluster did not hear within {} ms that {minion} had accepted it; \
                  a result that comes later still counts",
-                known.ttl_ms
+                facts.ttl_ms
             );
-            vec![presence(known), step(Some(since), HistoryStepKind::Ended, text)]
+            vec![presence(facts), step(Some(since), HistoryStepKind::Ended, text)]
         }
-        Progress::Unreachable if known.enrolled.is_some_and(|enrolled| enrolled > known.opened) => {
+        Progress::Unreachable if facts.enrolled.is_some_and(|enrolled| enrolled > facts.opened) => {
             let text = format!(
                 "{minion} was installed anew after the job was opened: \
                  it is unknown whether it ran"
             );
-            vec![step(known.enrolled, HistoryStepKind::Ended, text)]
+            vec![step(facts.enrolled, HistoryStepKind::Ended, text)]
         }
         Progress::Unreachable => {
             vec![step(
@@ -295,18 +305,20 @@ fn middle(known: &Known) -> Vec<HistoryStep> {
     }
 }
 
-fn answered(known: &Known) -> Vec<HistoryStep> {
-    let minion = &known.minion;
-    let Some((record, via)) = &known.answer else {
-        // The row is purged before the progress is; both go within one retention.
+/// Returns the steps for a minion that has returned: how the function ended, and when its result
+/// was committed.
+fn answered(facts: &Known) -> Vec<HistoryStep> {
+    let minion = &facts.minion;
+    let Some((record, via)) = &facts.answer else {
+        // A return is purged before its progress row. Both are removed within one retention period.
         return vec![step(
-            Some(known.progress.1),
+            Some(facts.progress.1),
             HistoryStepKind::Committed,
             format!("{minion} returned; what, has been purged"),
         )];
     };
 
-    let ran = if known.progress.0 == Progress::Interrupted {
+    let ran = if facts.progress.0 == Progress::Interrupted {
         format!(
             "{minion} accepted it, and a crash took it before it had a result; \
              it was not run again"
@@ -327,26 +339,27 @@ fn answered(known: &Known) -> Vec<HistoryStep> {
     ]
 }
 
-/// What an operator can do.
-fn remedy(known: &Known) -> Option<String> {
-    let Known { jid, minion, function, .. } = known;
+/// Returns advice for the operator that fits the minion's progress and presence, or `None` if no
+/// action is needed.
+fn remedy(facts: &Known) -> Option<String> {
+    let Known { jid, minion, function, .. } = facts;
     let again = format!("run it again: saltern run -L {minion} {function}");
-    match (known.progress.0, known.whereabouts.presence) {
+    match (facts.progress.0, facts.whereabouts.presence) {
         (Progress::Returned, _) | (Progress::Failed, _) => None,
         (Progress::Interrupted, _) => Some(format!("look at what it left behind, then {again}")),
-        (Progress::Held, _) if !known.batched => {
+        (Progress::Held, _) if !facts.batched => {
             Some("it owes an older deployment first: saltern job active".into())
         }
         (Progress::Held, _) => Some(format!(
             "saltern job show {jid} says who is at work; \
              a paused one goes on with saltern job resume {jid}"
         )),
-        (Progress::Accepted, Presentness::Disconnected) if known.batched => Some(format!(
+        (Progress::Accepted, Presentness::Disconnected) if facts.batched => Some(format!(
             "{minion} keeps its slot in the batch until it answers. Bring it back; \
              or, if it is off for good, run `saltern key delete {minion}` and `saltern job resume \
              {jid}`"
         )),
-        (Progress::Unreachable, _) if known.batched => Some(format!(
+        (Progress::Unreachable, _) if facts.batched => Some(format!(
             "if the batch is paused, make sure that the job no longer runs on {minion}, \
              then run `saltern job resume {jid}`"
         )),
@@ -379,6 +392,7 @@ mod tests {
         LogicalTime::from_unix_micros(1_795_392_390_000_000 + seconds * 1_000_000)
     }
 
+    /// Returns the facts for a connected minion that has not accepted its job yet.
     fn waiting() -> Known {
         let presence = Presentness::Connected;
         Known {
@@ -413,17 +427,18 @@ mod tests {
         }
     }
 
-    fn told(known: &Known) -> Vec<(&'static str, String)> {
-        history(known).steps.into_iter().map(|step| (step.step.as_str(), step.text)).collect()
+    /// Returns the kind and the text of each step in the history.
+    fn told(facts: &Known) -> Vec<(&'static str, String)> {
+        history(facts).steps.into_iter().map(|step| (step.step.as_str(), step.text)).collect()
     }
 
-    fn kinds(known: &Known) -> Vec<&'static str> {
-        told(known).into_iter().map(|(kind, _)| kind).collect()
+    fn kinds(facts: &Known) -> Vec<&'static str> {
+        told(facts).into_iter().map(|(kind, _)| kind).collect()
     }
 
     #[test]
     fn a_history_goes_from_the_opening_to_what_is_waited_for() {
-        let known = waiting();
+        let facts = waiting();
         let expect = [
             (
                 "opened",
@@ -438,12 +453,14 @@ mod tests {
             ),
         ];
 
-        assert_eq!(told(&known), expect.map(|(kind, text)| (kind, text.to_owned())));
-        assert_eq!(history(&known).remedy, None);
+        assert_eq!(told(&facts), expect.map(|(kind, text)| (kind, text.to_owned())));
+        assert_eq!(history(&facts).remedy, None);
     }
 
     #[test]
     fn every_state_has_its_steps_and_its_remedy() {
+        // Each case has a progress and a presence, then the expected steps and a part of the
+        // remedy.
         for (progress, presence, expect, remedy) in [
             (
                 Progress::Waiting,
@@ -494,11 +511,11 @@ mod tests {
                 Some("run it again"),
             ),
         ] {
-            let mut known = waiting();
-            known.progress = (progress, at(9));
-            known.whereabouts.presence = presence;
-            assert_eq!(kinds(&known), expect, "{progress:?}");
-            let found = history(&known).remedy;
+            let mut facts = waiting();
+            facts.progress = (progress, at(9));
+            facts.whereabouts.presence = presence;
+            assert_eq!(kinds(&facts), expect, "{progress:?}");
+            let found = history(&facts).remedy;
             assert_eq!(found.is_some(), remedy.is_some(), "{progress:?}");
             assert!(found.unwrap_or_default().contains(remedy.unwrap_or_default()), "{progress:?}");
         }
@@ -507,9 +524,9 @@ mod tests {
     #[test]
     fn a_batch_explains_expired_kept_and_lost_slots() {
         let in_batch = |progress| {
-            let mut known = Known { batched: true, progress: (progress, at(9)), ..waiting() };
-            known.whereabouts.presence = Presentness::Disconnected;
-            format!("{:?}", history(&known))
+            let mut facts = Known { batched: true, progress: (progress, at(9)), ..waiting() };
+            facts.whereabouts.presence = Presentness::Disconnected;
+            format!("{:?}", history(&facts))
         };
 
         assert!(in_batch(Progress::Waiting).contains("until 60000 ms after its turn came"));
@@ -528,37 +545,37 @@ mod tests {
             duration_ms: 120,
         };
 
-        let mut known = Known { batched: true, conflicts: 2, ..waiting() };
+        let mut facts = Known { batched: true, conflicts: 2, ..waiting() };
         let record = ReturnRecord {
-            jid: known.jid,
-            minion: known.minion.clone(),
+            jid: facts.jid,
+            minion: facts.minion.clone(),
             ordinal: Ordinal(1),
             outcome,
             via: MasterId(3),
             recorded: at(5),
         };
 
-        known.progress = (Progress::Returned, at(5));
-        known.answer = Some((record, "m3".into()));
-        let told = told(&known);
-        assert_eq!(kinds(&known), ["opened", "slot", "accepted", "committed", "conflict"]);
+        facts.progress = (Progress::Returned, at(5));
+        facts.answer = Some((record, "m3".into()));
+        let told = told(&facts);
+        assert_eq!(kinds(&facts), ["opened", "slot", "accepted", "committed", "conflict"]);
         assert_eq!(told[2].1, "web-b accepted it, and it ended after 120 ms with 0");
         assert_eq!(told[3].1, "its result came through m3, and a majority had it on disk");
-        assert_eq!(history(&known).steps[3].at, Some(at(5)));
+        assert_eq!(history(&facts).steps[3].at, Some(at(5)));
 
-        known.progress.0 = Progress::Interrupted;
-        assert!(told_contains(&known, "a crash took it"));
+        facts.progress.0 = Progress::Interrupted;
+        assert!(told_contains(&facts, "a crash took it"));
     }
 
     #[test]
     fn a_minion_that_was_installed_anew_is_told_from_one_whose_key_is_gone() {
-        let mut known = Known { progress: (Progress::Unreachable, at(9)), ..waiting() };
-        assert!(told_contains(&known, "the key of web-b was rejected or deleted"));
-        known.enrolled = Some(at(3));
-        assert!(told_contains(&known, "installed anew"));
+        let mut facts = Known { progress: (Progress::Unreachable, at(9)), ..waiting() };
+        assert!(told_contains(&facts, "the key of web-b was rejected or deleted"));
+        facts.enrolled = Some(at(3));
+        assert!(told_contains(&facts, "installed anew"));
     }
 
-    fn told_contains(known: &Known, part: &str) -> bool {
-        told(known).iter().any(|(_, text)| text.contains(part))
+    fn told_contains(facts: &Known, part: &str) -> bool {
+        told(facts).iter().any(|(_, text)| text.contains(part))
     }
 }

@@ -1,15 +1,15 @@
-//! What people see of jobs: one job whole, with a reason for every minion that has not answered;
-//! its answers as they come; and everything that happens, in Salt's tags.
+//! Views and live streams of jobs and cluster events, for operators and API clients.
 //!
-//! * [`view`] puts a job's records and presence together.
-//! * [`history`] tells one minion's part of a job, step by step.
-//! * [`follow`] replays what is recorded of a job and goes on live, each minion's answer once.
-//! * [`ring`] holds the newest applied entries, so that a stream goes on at any master where it
-//!   broke off at another; [`events`] turns them into events, `presence` who comes, leaves and
-//!   moves.
+//! * [`view`] combines a job's records with presence, and gives a reason for each missing return.
+//! * [`history`] lists the steps of one minion's part in a job.
+//! * [`follow`] replays a job's recorded returns and then continues live, with each return once.
+//! * [`ring`] buffers the newest applied log entries, so that a stream that broke off at one master
+//!   can resume at another.
+//! * [`events`] turns those entries into events with Salt's tags. `presence` adds events for
+//!   minions that connect, disconnect or move.
 //!
-//! **It refuses** to keep anything but those entries: a stream of a job is made of the tables and
-//! of what is applied from now on, and one that falls behind reads the tables again.
+//! This module stores nothing but those entries. A job's stream is built from the tables and from
+//! newly applied entries. A stream that falls behind reads the tables again.
 
 pub mod changes;
 pub mod events;
@@ -34,7 +34,7 @@ use saltern_wire::api::JobEvent;
 use saltern_wire::event::Event;
 use std::sync::Arc;
 
-/// Makes streams. Cheap to clone.
+/// A handle for opening streams of job returns and cluster events. Cheap to clone.
 #[derive(Clone)]
 pub struct Watch {
     replica: Arc<dyn Replica>,
@@ -44,8 +44,8 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Over this master's truth and presence, and what it notices of offenders. From now on the
-    /// newest entries of the log are kept for those who watch.
+    /// Creates the handle from this master's replica, its presence and its log of refused requests.
+    /// From now on, the newest log entries are buffered for event streams.
     pub fn new(
         replica: Arc<dyn Replica>,
         presence: Presence,
@@ -54,9 +54,13 @@ impl Watch {
         Self { newest: Newest::of(&*replica), replica, presence, rejections }
     }
 
-    /// The answers to a job: first those that are recorded, then each as it comes, `Done` at the
-    /// end. `None` if there is no such job here. A minion that expired and answers after all
-    /// appears twice: missing, then with its return.
+    /// Streams the returns of the job `jid`: first the recorded ones, then new ones as they arrive,
+    /// and finally `Done`. Returns `None` if this master has no such job.
+    ///
+    /// A minion that returns after the job expired for it appears twice: as missing, then with its
+    /// return.
+    ///
+    /// Fails if the tables cannot be read.
     pub fn job(
         &self,
         jid: JobId,
@@ -64,7 +68,7 @@ impl Watch {
         follow::follow(Arc::clone(&self.replica), self.presence.clone(), jid)
     }
 
-    /// Everything that happens behind `from`; from now on without it.
+    /// Streams all cluster events after the cursor `from`, or from now on if `from` is `None`.
     pub fn events(&self, from: Option<Cursor>) -> impl Stream<Item = Event> + Send + 'static {
         events::events(
             Arc::clone(&self.replica),

@@ -1,16 +1,16 @@
-//! Presence as events: who came, left and moved, as this master noticed it.
+//! Events for minions that connect, disconnect or move, as seen by this master.
 //!
 //! ```text
-//!   salt/presence/change        Salt's: {"new": [ids], "lost": [ids]}
-//!   salt/minion/<id>/start      Salt's: one for each that came, unless too many came at once
-//!   salt/minion/connected       {"minions": [{"id", "master"}]}
-//!   salt/minion/disconnected    {"minions": [{"id", "master"}]}       the master that it had
-//!   salt/minion/moved           {"minions": [{"id", "from", "to"}]}
+//! salt/presence/change      as in Salt: {"new": [ids], "lost": [ids]}
+//! salt/minion/<id>/start    as in Salt, unless too many minions connect at once
+//! salt/minion/connected     {"minions": [{"id", "master"}]}
+//! salt/minion/disconnected  {"minions": [{"id", "master"}]}, with the former master
+//! salt/minion/moved         {"minions": [{"id", "from", "to"}]}
 //! ```
 //!
-//! **Invariants.** No minion is left out: what does not fit into one event goes into the next.
-//! Presence gathers what changes for a moment ([`crate::presence`]), so a fleet that moves in a
-//! second is told in some ten steps, of a few events each.
+//! **Invariants.** No minion is omitted. Those that do not fit in one event go into the next.
+//! Presence collects changes for a moment before it publishes them, so a fleet that moves within a
+//! second causes about ten rounds of a few events each.
 
 use crate::presence::Change;
 use saltern_store::Tables;
@@ -19,17 +19,22 @@ use saltern_wire::master::master_name;
 use saltern_wire::{LogIndex, LogicalTime, MasterId, MinionId, Value};
 use serde_json::json;
 
-/// Minions in one event: a line of 50 KiB or so, which every reader of a stream takes at once.
+/// The maximum number of minions listed in one event. This makes a line of about 50 KiB, which any
+/// reader of the stream can handle.
 const NAMED_MAX: usize = 500;
 
-/// Minions that come in one moment and get an event of their own, as Salt's reactors want it. More
-/// than that are a fleet that comes back, not machines that were started: they are named in
-/// `salt/minion/connected`, and a watcher is not drowned in thousands of lines a second.
+/// The maximum number of simultaneously connecting minions that each get the `start` event that
+/// Salt's reactors expect.
+///
+/// A larger number indicates a reconnecting fleet rather than newly started machines. Those minions
+/// appear only in the aggregated events, so that watchers are not flooded with thousands of lines
+/// per second.
 const STARTS_MAX: usize = 100;
 
-/// The events of a change of presence.
-pub(super) fn of_change(change: &Change, state: &Tables, time: LogicalTime) -> Vec<Event> {
-    let master_list = state.master_list().and_then(|signed| signed.peek().ok());
+/// Converts one change of presence into events: Salt's `salt/presence/change`, the lists of
+/// connected, disconnected and moved minions, and the individual `start` events.
+pub(super) fn of_change(change: &Change, tables: &Tables, time: LogicalTime) -> Vec<Event> {
+    let master_list = tables.master_list().and_then(|signed| signed.peek().ok());
     let name = |master| master_name(master_list.as_ref(), master);
 
     let event = |tag: &str, data: Value| Event {
@@ -42,43 +47,50 @@ pub(super) fn of_change(change: &Change, state: &Tables, time: LogicalTime) -> V
 
     let mut events = Vec::new();
 
-    // Salt's event does not report moves.
-    let turned: Vec<(&MinionId, bool)> = {
+    // Salt's event lists new and lost minions, but not moves. The flag is `true` for a new minion.
+    let changed: Vec<(&MinionId, bool)> = {
         let new = change.new().map(|(id, _)| (id, true));
         let lost = change.lost().map(|(id, _)| (id, false));
         new.chain(lost).collect()
     };
 
-    for some in turned.chunks(NAMED_MAX) {
-        let of = |wanted| {
-            some.iter().filter(|(_, new)| *new == wanted).map(|(id, _)| *id).collect::<Vec<_>>()
+    for chunk in changed.chunks(NAMED_MAX) {
+        let ids_where = |is_new| {
+            chunk.iter().filter(|(_, new)| *new == is_new).map(|(id, _)| *id).collect::<Vec<_>>()
         };
-        let data = json!({ "new": of(true), "lost": of(false), "_stamp": time });
+        let data = json!({ "new": ids_where(true), "lost": ids_where(false), "_stamp": time });
         events.push(event("salt/presence/change", data));
     }
 
+    // Saltern's own events also name the masters involved.
     let at = |(id, master): (&MinionId, MasterId)| json!({ "id": id, "master": name(master) });
-    let came: Vec<Value> = change.new().map(at).collect();
-
-    let left: Vec<Value> = change.lost().map(at).collect();
+    let connected: Vec<Value> = change.new().map(at).collect();
+    let disconnected: Vec<Value> = change.lost().map(at).collect();
     let moved = change
         .moved()
         .map(|(id, from, to)| json!({ "id": id, "from": name(from), "to": name(to) }));
     let moved: Vec<Value> = moved.collect();
+
     for (tag, minions) in [
-        ("salt/minion/connected", &came),
-        ("salt/minion/disconnected", &left),
+        ("salt/minion/connected", &connected),
+        ("salt/minion/disconnected", &disconnected),
         ("salt/minion/moved", &moved),
     ] {
-        for some in minions.chunks(NAMED_MAX) {
-            events.push(event(tag, json!({ "minions": some, "_stamp": time })));
+        for chunk in minions.chunks(NAMED_MAX) {
+            events.push(event(tag, json!({ "minions": chunk, "_stamp": time })));
         }
     }
 
-    if came.len() <= STARTS_MAX {
+    if connected.len() <= STARTS_MAX {
         for (minion, _) in change.new() {
             let text = format!("Minion {minion} started at {time}");
-            let data = json!({ "id": minion, "cmd": "_minion_event", "pretag": null, "data": text, "_stamp": time });
+            let data = json!({
+                "id": minion,
+                "cmd": "_minion_event",
+                "pretag": null,
+                "data": text,
+                "_stamp": time,
+            });
             events.push(event(&format!("salt/minion/{minion}/start"), data));
         }
     }
@@ -92,6 +104,8 @@ mod tests {
     use saltern_consensus::replica::memory::MemoryReplica;
     use std::collections::{BTreeMap, BTreeSet};
 
+    /// Builds a change of presence from tuples of a minion's number, its old master and its new
+    /// master.
     fn change(steps: impl Iterator<Item = (usize, Option<u64>, Option<u64>)>) -> Change {
         let mut change = Change::default();
         for (number, from, to) in steps {

@@ -1,18 +1,16 @@
-//! The newest log entries that produce events, kept so that clients can resume a stream where they
-//! stopped.
+//! A ring buffer of the newest log entries that produce events. It lets clients resume an event
+//! stream where they stopped.
 //!
-//! ```text
-//!        gone │ floor < … entries … ≤ newest │ not applied yet
-//!             └── a reader from here on misses nothing; one from before is told of the gap
-//! ```
+//! The buffer covers the log after the index `floor`, up to the index `newest`. A reader that
+//! resumes at `floor` or later misses nothing. A reader from before `floor` gets a [`Gap`].
 //!
-//! Every master applies the same entries in the same order, so that a place in the log ([`Cursor`]:
-//! an entry, and an event in it) means the same at each of them. A reader holds only its cursor: a
-//! slow one costs nothing, and is told when entries were dropped before it read them.
+//! Every master applies the same entries in the same order, so a [`Cursor`] (an entry and an event
+//! in it) means the same at each master. A reader holds only its cursor, so a slow reader costs no
+//! memory.
 //!
-//! **Invariants.** A reader that resumes at a cursor gets every event after it once and in order,
-//! or a [`Gap`]. What is held is bounded in entries and in bytes. Nothing is rendered before a
-//! client reads it.
+//! **Invariants.** A reader that resumes at a cursor gets every later event once and in order, or a
+//! [`Gap`]. The buffer is bounded in entries and in bytes. Events are rendered only when a client
+//! reads them.
 
 use saltern_store::AppliedEntry;
 use saltern_store::command::Effect;
@@ -22,28 +20,30 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// Entries that are held: some minutes of a busy cluster, days of an idle one.
+/// The maximum number of buffered log entries. This covers some minutes in a busy cluster, and days
+/// in an idle one.
 const ENTRIES_MAX: usize = 16 * 1024;
 
-/// Bytes that they may weigh, about. Most of them the apply path holds for a while anyway.
+/// The maximum estimated size of the buffered log entries, in bytes. The code that applies entries
+/// holds most of this memory for a while anyway.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// What an effect weighs besides what is in it.
+/// The estimated size of one effect without its variable-length content, in bytes.
 const EFFECT_BYTES: usize = 256;
 
-/// Longest text of a cursor: two numbers and a dot.
+/// The maximum length of a cursor as text: a `u64`, a dot and a `u32`.
 const CURSOR_CHARS_MAX: usize = 20 + 1 + 10;
 
-/// A place in the order of all events of the log: behind this event of this entry.
+/// A position in the sequence of all log events, just after the given event of the given entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor {
-    /// The entry.
+    /// The index of the log entry.
     pub revision: u64,
-    /// The event in it, from 0 on.
+    /// The index of the event within the entry, starting at 0.
     pub position: u32,
 }
 
-/// A text that is no cursor.
+/// The error for text that is not a valid cursor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is no place in the events: give the id of an event, for example 4711.0, \
@@ -52,7 +52,7 @@ pub struct Cursor {
 pub struct CursorError(String);
 
 impl Cursor {
-    /// Behind everything of this entry.
+    /// Returns the cursor just after all events of the log entry `revision`.
     pub fn behind(revision: u64) -> Self {
         Self { revision, position: u32::MAX }
     }
@@ -79,18 +79,21 @@ impl FromStr for Cursor {
     }
 }
 
-/// What a reader asked for has gone. It may go on behind `floor`.
+/// The error for a read of entries that are no longer buffered. The reader may resume after
+/// `floor`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gap {
-    /// The newest entry that is not held.
+    /// The index of the newest entry that is no longer buffered.
     pub floor: u64,
 }
 
-/// The newest entries.
+/// A bounded buffer of the newest log entries that produce events.
 #[derive(Debug)]
 pub struct Ring {
+    /// The log index after which the buffer is complete.
     floor: u64,
     newest: u64,
+    /// The entries in log order, each with its estimated size in bytes.
     entries: VecDeque<(Arc<AppliedEntry>, usize)>,
     bytes: usize,
     entries_max: usize,
@@ -98,7 +101,7 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// Holds what comes behind the entry `floor`.
+    /// Creates an empty buffer for the entries after the log index `floor`.
     pub fn new(floor: u64) -> Self {
         Self::bounded(floor, ENTRIES_MAX, BYTES_MAX)
     }
@@ -107,12 +110,15 @@ impl Ring {
         Self { floor, newest: floor, entries: VecDeque::new(), bytes: 0, entries_max, bytes_max }
     }
 
-    /// The newest entry that was pushed.
+    /// Returns the index of the newest entry that was pushed.
     pub fn newest(&self) -> u64 {
         self.newest
     }
 
-    /// Takes in the next entry. One that is held already changes nothing.
+    /// Appends the next log entry, and evicts the oldest entries if the buffer is full.
+    ///
+    /// An entry that was already pushed or produces no events is not stored. An entry that installs
+    /// a snapshot empties the buffer.
     pub fn push(&mut self, entry: Arc<AppliedEntry>) {
         if entry.index <= self.newest {
             return;
@@ -127,27 +133,31 @@ impl Ring {
             return;
         }
 
-        let weight = entry.effects.iter().map(weigh).sum();
-        self.bytes += weight;
-        self.entries.push_back((entry, weight));
+        let size = entry.effects.iter().map(weigh).sum();
+        self.bytes += size;
+        self.entries.push_back((entry, size));
 
         while self.entries.len() > self.entries_max
             || (self.bytes > self.bytes_max && self.entries.len() > 1)
         {
-            let Some((gone, weight)) = self.entries.pop_front() else { return };
-            self.floor = gone.index;
-            self.bytes -= weight;
+            let Some((evicted, size)) = self.entries.pop_front() else { return };
+            self.floor = evicted.index;
+            self.bytes -= size;
         }
     }
 
-    /// Entries up to `floor` were missed: what is held does not follow on each other any more.
+    /// Empties the buffer and restarts it after the log index `floor`. This is needed when entries
+    /// up to `floor` were missed.
     pub fn reset(&mut self, floor: u64) {
         self.entries.clear();
         self.bytes = 0;
-        (self.floor, self.newest) = (floor, floor.max(self.newest));
+        self.floor = floor;
+        self.newest = floor.max(self.newest);
     }
 
-    /// Up to `limit` entries in which events behind `cursor` may be, oldest first.
+    /// Returns up to `limit` entries that may contain events after `cursor`, oldest first.
+    ///
+    /// Fails with [`Gap`] if such entries have already been evicted.
     pub fn after(&self, cursor: Cursor, limit: usize) -> Result<Vec<Arc<AppliedEntry>>, Gap> {
         if cursor < Cursor::behind(self.floor) {
             return Err(Gap { floor: self.floor });
@@ -169,7 +179,7 @@ impl Ring {
     }
 }
 
-/// Whether an effect may be told as an event.
+/// Returns whether `effect` can produce an event.
 fn is_told(effect: &Effect) -> bool {
     match effect {
         Effect::JobAccepted { .. } | Effect::Settled { .. } => false,
@@ -188,9 +198,9 @@ fn is_told(effect: &Effect) -> bool {
     }
 }
 
-/// About how much memory an effect takes.
+/// Estimates the memory that `effect` uses, in bytes.
 fn weigh(effect: &Effect) -> usize {
-    let more = match effect {
+    let content_bytes = match effect {
         Effect::JobOpened { job, .. } => job.len(),
         Effect::Returned { record } => weigh_value(&record.outcome.value),
         Effect::JobAccepted { accepted } => accepted.len() * 24,
@@ -206,10 +216,11 @@ fn weigh(effect: &Effect) -> usize {
         | Effect::Settings { .. }
         | Effect::Replaced => 0,
     };
-    EFFECT_BYTES + more
+    EFFECT_BYTES + content_bytes
 }
 
-/// Values are as deep as their parser let them be.
+/// Estimates the memory that `value` uses, in bytes. The recursion is bounded, because the parser
+/// limits the depth of values.
 fn weigh_value(value: &Value) -> usize {
     match value {
         Value::String(text) => text.len() + 32,
@@ -227,7 +238,7 @@ mod tests {
     use saltern_store::command::Reply;
     use saltern_wire::{LogIndex, LogicalTime, MinionId};
 
-    /// An entry with so many events; none is an entry that tells nothing.
+    /// Builds a log entry that produces the given number of events.
     fn entry(index: u64, events: u32) -> Arc<AppliedEntry> {
         let effect = |_| Effect::Facts { minion: MinionId::new("web-1").expect("an id") };
         let revision = LogIndex(index);
@@ -241,7 +252,7 @@ mod tests {
         })
     }
 
-    /// A fixed sequence of numbers that looks like none.
+    /// Returns a deterministic pseudo-random generator that yields numbers below its argument.
     fn dice(seed: u64) -> impl FnMut(u64) -> u64 {
         let mut state = seed;
         move |below| {
@@ -252,7 +263,8 @@ mod tests {
         }
     }
 
-    /// Reads `ring` to its end; what is read goes behind `seen`.
+    /// Reads `ring` from `cursor` to its end, advances `cursor`, and appends the position of each
+    /// event to `seen`.
     fn read(ring: &Ring, cursor: &mut Cursor, seen: &mut Vec<Cursor>) -> Result<(), Gap> {
         loop {
             let page = ring.after(*cursor, 3)?;
@@ -276,64 +288,80 @@ mod tests {
     fn a_reader_that_goes_from_master_to_master_sees_every_event_once_and_in_order_or_hears_of_a_gap()
      {
         let mut gaps = 0;
-        let mut whole = 0;
+        let mut events_checked = 0;
         for seed in 0..300 {
-            let mut dice = dice(seed);
+            // Three masters apply the same log at different speeds, each into a small buffer.
+            let mut random_below = dice(seed);
             let mut rings: Vec<Ring> = (0..3).map(|_| Ring::bounded(0, 12, usize::MAX)).collect();
             let mut log: Vec<Arc<AppliedEntry>> = Vec::new();
             let mut applied = [0_usize; 3];
-            let mut at = 0;
 
+            // The reader has seen the events in `seen` since its last gap, which ended at `from`.
+            let mut reader_master = 0;
             let mut cursor = Cursor::behind(0);
             let mut seen = Vec::new();
             let mut from = cursor;
+
             for _ in 0..120 {
-                match dice(8) {
+                match random_below(8) {
+                    // The log grows by one entry.
                     0..=2 => {
-                        log.push(entry(log.len() as u64 + 1, u32::try_from(dice(4)).expect("few")))
+                        let events = u32::try_from(random_below(4)).expect("few");
+                        log.push(entry(log.len() as u64 + 1, events));
                     }
+                    // A master applies some entries.
                     3 | 4 => {
-                        let master = dice(3) as usize;
-                        while applied[master] < log.len() && dice(4) > 0 {
+                        let master = random_below(3) as usize;
+                        while applied[master] < log.len() && random_below(4) > 0 {
                             rings[master].push(Arc::clone(&log[applied[master]]));
-                            // An effect that is told twice is told once.
+                            // Pushing an entry twice must not duplicate its events.
                             rings[master].push(Arc::clone(&log[applied[master]]));
                             applied[master] += 1;
                         }
                     }
-                    5 if dice(6) == 0 => {
-                        let master = dice(3) as usize;
+                    // A master restarts and loses its buffer.
+                    5 if random_below(6) == 0 => {
+                        let master = random_below(3) as usize;
                         rings[master] = Ring::bounded(applied[master] as u64, 12, usize::MAX);
                     }
-                    6 => at = dice(3) as usize,
-                    _ if applied[at] as u64 >= cursor.revision => {
-                        // The last event seen is somewhere in an entry, if the reader was cut off
-                        // there.
-                        if let Some(last) = seen.last().copied().filter(|_| dice(2) == 0) {
+                    // The reader switches to another master.
+                    6 => reader_master = random_below(3) as usize,
+                    // The reader reads, if its master has caught up with the cursor.
+                    _ if applied[reader_master] as u64 >= cursor.revision => {
+                        // Sometimes resume at the last event seen, as after a broken connection.
+                        if let Some(last) = seen.last().copied()
+                            && random_below(2) == 0
+                        {
                             cursor = last;
                         }
 
-                        if let Err(Gap { floor }) = read(&rings[at], &mut cursor, &mut seen) {
+                        let ring = &rings[reader_master];
+                        if let Err(Gap { floor }) = read(ring, &mut cursor, &mut seen) {
                             gaps += 1;
                             assert!(cursor < Cursor::behind(floor), "a gap that is none");
                             cursor = Cursor::behind(floor);
-                            (from, seen) = (cursor, Vec::new());
+                            from = cursor;
+                            seen = Vec::new();
                         }
                     }
                     _ => {}
                 }
             }
 
+            // The events seen must be exactly the log's next events after the last gap.
             let all = log.iter().flat_map(|entry| {
                 let events = u32::try_from(entry.effects.len()).expect("few");
                 (0..events).map(|position| Cursor { revision: entry.index, position })
             });
             let expect: Vec<Cursor> = all.filter(|at| *at > from).take(seen.len()).collect();
             assert_eq!(seen, expect, "seed {seed}");
-            whole += seen.len();
+            events_checked += seen.len();
         }
 
-        assert!(gaps > 20 && whole > 2000, "{gaps} gaps, {whole} events: nothing was tried");
+        assert!(
+            gaps > 20 && events_checked > 2000,
+            "{gaps} gaps, {events_checked} events: nothing was tried"
+        );
     }
 
     #[test]
@@ -351,8 +379,11 @@ mod tests {
             "not applied here yet"
         );
 
+        // An entry without events evicts nothing.
         ring.push(entry(101, 0));
         assert_eq!((ring.newest(), ring.floor), (101, 90));
+
+        // A snapshot empties the buffer.
         let mut replaced = AppliedEntry::clone(&entry(200, 0));
         replaced.effects = vec![Effect::Replaced];
         ring.push(Arc::new(replaced));

@@ -1,5 +1,5 @@
-//! One job, whole: the returns so far and, for every other minion, its progress and why it has not
-//! answered.
+//! The complete view of one job: the returns so far and, for every other minion, its progress and
+//! the reason why it has not returned.
 
 use crate::presence::{Presence, Whereabouts};
 use crate::target::explain_unmatched;
@@ -16,123 +16,143 @@ use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Why a job is not shown whole.
+/// An error while building the view of a job.
 #[derive(Debug, thiserror::Error)]
 pub enum ViewError {
     /// The tables cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Its returns are too long for one answer.
+    /// The job's returns are too large for one response.
     #[error(
         "the returns of {jid} are longer than {bytes_max} bytes together: read them in pages, \
          from /v1/jobs/{jid}?after=0"
     )]
     Large {
-        /// Which job.
+        /// The job's id.
         jid: JobId,
-        /// The limit.
+        /// The size limit in bytes.
         bytes_max: usize,
     },
 }
 
-/// Bytes of returns after which a page ends: a fraction of a second of a busy master.
+/// The total size of returns, in bytes, after which a page ends. A busy master produces such a page
+/// in a fraction of a second.
 const PAGE_BYTES: usize = 2 * 1024 * 1024;
 
-/// Characters that are kept of a shortened return: more than the web page shows of one in a list.
+/// The number of characters that remain of a shortened return. This is more than the web UI shows
+/// of a return in a list.
 const SHORTENED_CHARS: usize = 8 * 1024;
 
-/// Which returns a view of a job holds.
+/// The choice of returns to include in the view of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Returns {
-    /// All; it is an error if they have more bytes than this together.
+    /// All returns. Building the view fails if their total size exceeds this number of bytes.
     All(usize),
-    /// One page, of the minions with higher numbers than this.
+    /// One page of returns, from the minions whose ordinals are higher than this one.
     After(Ordinal),
-    /// All, with long ones cut to the beginning of their text, except that of this minion.
+    /// All returns, with long ones truncated to the start of their text. The given minion's return
+    /// is not truncated.
     Shortened(Option<MinionId>),
 }
 
-/// The job `jid` as the truth has it here; `None` if it has none.
+/// Builds the view of the job `jid` from this master's tables, with the returns chosen by
+/// `selection`. Returns `None` if the job does not exist.
+///
+/// Fails with `Large` if the returns exceed the limit of [`Returns::All`], and with `Store` if the
+/// tables cannot be read.
 pub fn job_view(
-    state: &Tables,
+    tables: &Tables,
     presence: &Presence,
     jid: JobId,
-    wanted: &Returns,
+    selection: &Returns,
 ) -> Result<Option<JobView>, ViewError> {
-    let Some(held) = state.job(&jid)? else { return Ok(None) };
-    let master_list = master_list_of(state);
+    let Some(stored) = tables.job(&jid)? else { return Ok(None) };
+    let master_list = master_list_of(tables);
 
-    // Before the returns: a minion that answers in between is then found in both, never in neither.
-    let progress = state.progress(&jid)?;
+    // Read the progress before the returns. A minion that returns in between is then still found
+    // among the returns.
+    let progress = tables.progress(&jid)?;
 
-    let (returns, next) = read_returns(state, jid, wanted, master_list.as_ref())?;
+    let (returns, next) = read_returns(tables, jid, selection, master_list.as_ref())?;
+
+    // A minion is missing if it has no return, either here or on another page.
     let mut minions = Vec::new();
-    let mut absent = Vec::new();
+    let mut missing_minions = Vec::new();
     for (_, minion, progress) in progress {
         let has_returned =
             matches!(progress, Progress::Returned | Progress::Failed | Progress::Interrupted);
-        let is_on_some_page = has_returned && matches!(wanted, Returns::After(_));
+        let is_on_some_page = has_returned && matches!(selection, Returns::After(_));
         if !is_on_some_page && !returns.contains_key(&minion) {
-            absent.push(missing(state, presence, minion.clone(), progress, jid, held.opened));
+            missing_minions.push(missing(
+                tables,
+                presence,
+                minion.clone(),
+                progress,
+                jid,
+                stored.opened,
+            ));
         }
         minions.push(minion);
     }
 
-    let unmatched = explain_unmatched(state, &held.job.unmatched);
+    let unmatched = explain_unmatched(tables, &stored.job.unmatched);
     minions.sort();
-    absent.sort_by(|one, other| one.minion.cmp(&other.minion));
+    missing_minions.sort_by(|one, other| one.minion.cmp(&other.minion));
 
-    let summary = summary(&JobSummaryRecord {
+    let (summary, master_id) = summary(&JobSummaryRecord {
         jid,
-        opened: held.opened,
-        targeted: cast::saturating::<u32>(held.expected.len()),
-        returned: cast::saturating::<u32>(minions.len() - absent.len()),
-        done: held.done,
-        batch: held.batch,
-        job: held.job,
+        opened: stored.opened,
+        targeted: cast::saturating::<u32>(stored.expected.len()),
+        returned: cast::saturating::<u32>(minions.len() - missing_minions.len()),
+        done: stored.done,
+        batch: stored.batch,
+        job: stored.job,
     });
 
-    let master = master_name(summary.1, master_list.as_ref());
+    let master = master_name(master_id, master_list.as_ref());
     let coverage = Some(presence.coverage().into());
     Ok(Some(JobView {
-        summary: summary.0,
+        summary,
         master,
         minions,
         returns,
-        missing: absent,
+        missing: missing_minions,
         unmatched,
         next,
         coverage,
     }))
 }
 
-/// The returns that are wanted, and where the next page begins if there may be one.
+/// Reads the returns of `jid` that `selection` chooses. Also returns the ordinal after which the
+/// next page begins, if there may be one.
 fn read_returns(
-    state: &Tables,
+    tables: &Tables,
     jid: JobId,
-    wanted: &Returns,
+    selection: &Returns,
     master_list: Option<&MasterList>,
 ) -> Result<(BTreeMap<MinionId, ReturnView>, Option<Ordinal>), ViewError> {
     let mut returns = BTreeMap::new();
     let mut bytes = 0;
-    let mut after = if let Returns::After(ordinal) = wanted { Some(*ordinal) } else { None };
-    while let Some(record) = state.returns_after(&jid, after, 1)?.pop() {
+    let mut after = if let Returns::After(ordinal) = selection { Some(*ordinal) } else { None };
+    while let Some(record) = tables.returns_after(&jid, after, 1)?.pop() {
         after = Some(record.ordinal);
         let mut view = return_view(&record, master_list);
+
+        // Measure the return as text, and truncate it if requested.
         let text = record
             .outcome
             .value
             .as_str()
             .map_or_else(|| view.value.to_string().into(), Cow::Borrowed);
         bytes += text.len();
-        if matches!(wanted, Returns::Shortened(except) if except.as_ref() != Some(&record.minion))
+        if matches!(selection, Returns::Shortened(except) if except.as_ref() != Some(&record.minion))
             && text.len() > SHORTENED_CHARS
         {
             view.value = text.chars().take(SHORTENED_CHARS).collect::<String>().into();
         }
 
         returns.insert(record.minion, view);
-        match *wanted {
+        match *selection {
             Returns::All(bytes_max) if bytes > bytes_max => {
                 return Err(ViewError::Large { jid, bytes_max });
             }
@@ -144,7 +164,8 @@ fn read_returns(
     Ok((returns, None))
 }
 
-/// One job of a list, and the master that accepted it.
+/// Builds the summary of a job for a list, and returns it with the id of the master at which the
+/// job was submitted.
 pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
     let JobSummaryRecord { jid, job, opened, targeted, returned, done, batch } = record;
     let summary = JobSummary {
@@ -163,14 +184,17 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
     (summary, job.master)
 }
 
-/// The master list in place, opened; `None` before the cluster was bootstrapped.
-pub fn master_list_of(state: &Tables) -> Option<MasterList> {
-    state.master_list().and_then(|signed| signed.peek().ok())
+/// Returns the current master list, decoded without verifying its signature. Returns `None` before
+/// the cluster is bootstrapped.
+pub fn master_list_of(tables: &Tables) -> Option<MasterList> {
+    tables.master_list().and_then(|signed| signed.peek().ok())
 }
 
-/// Why a minion that stands at `progress` has not answered, in a sentence.
+/// Returns a short explanation of why a minion has not returned, given its `progress` in the job
+/// and its presence.
 pub fn reason(progress: Progress, whereabouts: &Whereabouts) -> String {
-    let away = || match (whereabouts.presence, whereabouts.since) {
+    // Describes a problem with the minion's connection, if there is one.
+    let problem = || match (whereabouts.presence, whereabouts.since) {
         (Presentness::Connected, _) => whereabouts.trouble.clone(),
         (Presentness::Unknown, _) => Some("its master is unreachable".to_owned()),
         (Presentness::Disconnected, Some(since)) => Some(format!("disconnected since {since}")),
@@ -180,14 +204,14 @@ pub fn reason(progress: Progress, whereabouts: &Whereabouts) -> String {
     };
 
     match progress {
-        Progress::Waiting => away().unwrap_or_else(|| "not delivered yet".into()),
-        Progress::Accepted => match away() {
+        Progress::Waiting => problem().unwrap_or_else(|| "not delivered yet".into()),
+        Progress::Accepted => match problem() {
             None => "delivered, still running".into(),
-            Some(away) => format!("delivered, {away}"),
+            Some(problem) => format!("delivered, {problem}"),
         },
-        Progress::Expired => match away() {
+        Progress::Expired => match problem() {
             None => "expired".into(),
-            Some(away) => format!("expired, {away}"),
+            Some(problem) => format!("expired, {problem}"),
         },
         Progress::Unreachable => "key not accepted".into(),
         Progress::Held => "its turn has not come".into(),
@@ -199,7 +223,7 @@ pub fn reason(progress: Progress, whereabouts: &Whereabouts) -> String {
     }
 }
 
-/// A return as people see it.
+/// Converts a stored return into its API representation.
 pub fn return_view(record: &ReturnRecord, master_list: Option<&MasterList>) -> ReturnView {
     let Outcome { kind, success, retcode, value, duration_ms } = record.outcome.clone();
     let state = match kind {
@@ -218,24 +242,27 @@ pub fn return_view(record: &ReturnRecord, master_list: Option<&MasterList>) -> R
     }
 }
 
-/// A minion that has not answered the job opened at `opened`, as people see it.
+/// Builds the API entry for a minion that has not returned for the job `jid`, with the reason.
+/// `opened` is the time at which the job was opened.
 pub fn missing(
-    state: &Tables,
+    tables: &Tables,
     presence: &Presence,
     minion: MinionId,
     progress: Progress,
     jid: JobId,
     opened: LogicalTime,
 ) -> Missing {
-    let facts =
-        (progress == Progress::Unreachable).then(|| state.facts(&minion).ok().flatten()).flatten();
-    if facts.is_some_and(|facts| facts.enrolled > opened) {
+    // A minion that was reinstalled after the job opened has no record of whether it ran the job.
+    if progress == Progress::Unreachable
+        && let Ok(Some(facts)) = tables.facts(&minion)
+        && facts.enrolled > opened
+    {
         return Missing::new(minion, progress, "reinstalled: unknown whether it ran");
     }
 
     let depends_on_presence =
         matches!(progress, Progress::Waiting | Progress::Accepted | Progress::Expired);
-    if depends_on_presence && state.cloned_since(&minion).is_some() {
+    if depends_on_presence && tables.cloned_since(&minion).is_some() {
         let missing = Missing::new(minion, progress, format!("disconnected, {CLONED}"));
         return Missing { presence: Some(Presentness::Disconnected), ..missing };
     }
@@ -265,7 +292,7 @@ fn activity(progress: Progress, whereabouts: &Whereabouts, jid: JobId) -> Option
     }
 }
 
-/// A master's name, or its number if the master list no longer has it.
+/// Returns the name of the master `id`, or `master-<id>` if the master list no longer contains it.
 pub fn master_name(id: MasterId, master_list: Option<&MasterList>) -> String {
     let record = master_list.and_then(|master_list| master_list.master(id));
     record.map_or_else(|| format!("master-{id}"), |master| master.name.clone())

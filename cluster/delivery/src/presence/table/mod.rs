@@ -1,13 +1,12 @@
-//! The pure half of presence: what one master knows of who is attached where, and what it still
-//! owes its peers.
+//! The presence logic, without I/O: one master's view of which minion is attached where, and the
+//! updates that it still has to send to its peers.
 //!
-//! **Invariants.** A seat belongs to the master that reported it; news of a master replaces or
-//! amends that master's seats only. A delta is taken only on top of exactly the news before it,
-//! otherwise a whole list is asked for: a lost message leaves a gap that is noticed, never a seat
-//! that stays for ever. Time comes in as an argument (`now`, monotonic).
+//! A *seat* is the record of one minion's session at one master. It belongs to the master that
+//! reported it, and an update from a master changes only that master's seats. A delta is accepted
+//! only if it directly follows the previous update. Otherwise the receiver requests a full list, so
+//! a lost message never leaves a stale seat behind. The monotonic time is passed in as `now`.
 //!
-//! **It refuses** to remember departures of more minions than are accepted: [`Table::forget`] drops
-//! those that are gone.
+//! Departures are remembered only for accepted minions. [`PresenceTable::forget`] drops the others.
 
 use saltern_consensus::mesh::presence::{AttachRoom, Departure, Heard, PresenceUpdate, Seat};
 use saltern_wire::agent::AgentReport;
@@ -17,48 +16,49 @@ use saltern_wire::{LogicalTime, MasterId, MinionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long a master may be silent before its sessions are called unknown: three of the intervals
-/// in which a master with nothing to say says so ([`super::UPDATE_IDLE`]).
+/// The time without a presence update after which a master's sessions count as unknown. It is three
+/// times the interval at which idle masters send updates ([`super::UPDATE_IDLE`]).
 pub const SILENT_AFTER: Duration = Duration::from_secs(6);
 
-/// How long a silent master's sessions stay unknown. By then its minions have moved if they could
-/// (a frozen master is noticed by them within 20 s), so a minion that is attached nowhere else is
-/// disconnected.
+/// The time without a presence update after which a master's sessions count as lost. Minions notice
+/// a frozen master within 20 s, so they have moved by then if they could. A minion that is attached
+/// nowhere else is then considered disconnected.
 pub const LOST_AFTER: Duration = Duration::from_secs(30);
 
-/// Round trips that differ by less count as unchanged: a busy machine alone makes that much. A
-/// change is a message to every other master, and thousands of minions measure every few seconds.
+/// The smallest change in a minion's round-trip time, in microseconds, that is reported to peers. A
+/// busy machine alone causes this much jitter. Each report goes to every other master, and
+/// thousands of minions measure every few seconds.
 const ROUND_TRIP_NOISE_US: u64 = 2_000;
 
-/// Where one minion is.
+/// The connection status of one minion, with the details of its session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Whereabouts {
-    /// Whether it has a session.
+    /// Whether the minion is connected, disconnected or of unknown status.
     pub presence: Presentness,
-    /// The master it is, or was last, attached to.
+    /// The master that the minion is attached to, or was last attached to.
     pub master: Option<MasterId>,
-    /// Since when it is attached there, or has been gone.
+    /// The cluster time at which the minion attached to that master, or detached from it.
     pub since: Option<LogicalTime>,
-    /// Its program version, if known.
+    /// The version of the minion's agent, if known.
     pub version: Option<String>,
-    /// The shortest of its last few round trips to its master, in microseconds.
+    /// The shortest of the minion's last few round trips to its master, in microseconds.
     pub round_trip_us: Option<u64>,
-    /// What is wrong with its data directory, as it says itself.
+    /// The problem that the minion reports with its data directory, if any.
     pub trouble: Option<String>,
-    /// Why it cannot reach its master's fan-out, as it says itself.
+    /// The reason why the minion cannot reach its master's fan-out socket, if it reports one.
     pub fanout_error: Option<String>,
-    /// Why its kernel refuses the configured `tcp_congestion`, if it does.
+    /// The reason why the minion's kernel rejects the configured `tcp_congestion`, if it does.
     pub congestion_refusal: Option<String>,
-    /// The job that runs states on it, and how far that has come.
+    /// The job that is running states on the minion, with a description of its progress.
     pub progress: Option<(saltern_wire::JobId, String)>,
 }
 
-/// How much of the cluster an answer covers.
+/// The share of the cluster's masters for which presence data is up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Coverage {
-    /// Masters whose sessions are known now.
+    /// The number of masters whose sessions are currently known, including this one.
     pub heard: u32,
-    /// Masters there are.
+    /// The total number of masters.
     pub all: u32,
 }
 
@@ -68,27 +68,29 @@ impl From<Coverage> for saltern_wire::api::Coverage {
     }
 }
 
-/// What changed for the cluster as a whole: which minions came, left, or are attached to another
-/// master than before.
+/// A set of net presence changes in the cluster: minions that connected, disconnected or moved to
+/// another master.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Change(BTreeMap<MinionId, Step>);
 
-/// Where a minion was attached before and is now. The two differ.
+/// One minion's transition from one master to another. The two sides always differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Step {
-    /// `None`: nowhere.
+    /// The master that the minion was attached to before, or `None` if it was disconnected.
     pub from: Option<MasterId>,
-    /// `None`: nowhere.
+    /// The master that the minion is attached to now, or `None` if it is disconnected.
     pub to: Option<MasterId>,
 }
 
 impl Change {
-    /// Whether nothing changed.
+    /// Returns whether no minion's presence changed.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// A minion that was at `from` is at `to`. Who goes back to where it was did nothing.
+    /// Records that `minion` went from the master `from` to the master `to`, where `None` means
+    /// disconnected. This merges with an earlier transition, so a minion that returns to its
+    /// original master is removed from the set.
     pub fn note(&mut self, minion: MinionId, from: Option<MasterId>, to: Option<MasterId>) {
         let from = self.0.remove(&minion).map_or(from, |before| before.from);
         if from != to {
@@ -96,24 +98,24 @@ impl Change {
         }
     }
 
-    /// Takes in what changed after this.
+    /// Merges the changes in `later`, which happened after these, into this set.
     pub fn amend(&mut self, later: Self) {
         for (minion, step) in later.0 {
             self.note(minion, step.from, step.to);
         }
     }
 
-    /// Attached now and not before: who, and where.
+    /// Returns the minions that became connected, each with its master.
     pub fn new(&self) -> impl Iterator<Item = (&MinionId, MasterId)> {
         self.steps().filter_map(|(minion, step)| step.from.is_none().then_some((minion, step.to?)))
     }
 
-    /// Attached before and not now: who, and where it was.
+    /// Returns the minions that became disconnected, each with its former master.
     pub fn lost(&self) -> impl Iterator<Item = (&MinionId, MasterId)> {
         self.steps().filter_map(|(minion, step)| step.to.is_none().then_some((minion, step.from?)))
     }
 
-    /// Attached to another master than before: who, from where, and to where.
+    /// Returns the minions that changed masters, as `(minion, old master, new master)`.
     pub fn moved(&self) -> impl Iterator<Item = (&MinionId, MasterId, MasterId)> {
         self.steps().filter_map(|(minion, step)| Some((minion, step.from?, step.to?)))
     }
@@ -123,52 +125,57 @@ impl Change {
     }
 }
 
-/// What is known of one other master.
+/// This master's presence data about one other master.
 #[derive(Debug, Default)]
 struct Peer {
-    /// What it could take on.
+    /// The rate and burst at which the peer can accept more minions.
     room: AttachRoom,
-    /// Why its kernel refuses the configured `tcp_congestion`, if it does.
+    /// The reason why the peer's kernel rejects the configured `tcp_congestion`, if it does.
     congestion_refusal: Option<String>,
-    /// When it was last heard; from the start of the table until then.
+    /// The monotonic time of the peer's last update. Before the first update, it is the time at
+    /// which the peer was added to the table.
     heard: Duration,
-    /// Whether it was heard at all.
+    /// Whether any update was ever received from the peer.
     known: bool,
-    /// The last news taken from it.
+    /// The boot id and the sequence number of the last update that was accepted from the peer.
     last: Option<(u64, u64)>,
-    /// Its seats.
+    /// The sessions of the minions that are attached to the peer.
     seats: BTreeMap<MinionId, Seat>,
-    /// What it has yet to be told.
+    /// The changes that this master has yet to send to the peer.
     owed: Owed,
 }
 
-/// What a peer has yet to be told by us.
+/// The state of the stream of presence updates that this master sends to one peer.
 #[derive(Debug, Default)]
 struct Owed {
-    /// Sequence of the next message.
+    /// The sequence number of the last update that was built for the peer.
     sequence: u64,
-    /// Whether it took everything up to the changes below.
+    /// Whether the peer accepted the previous update. If not, the next update is a full list.
     synced: bool,
-    /// Minions that came or went since.
+    /// The minions whose session at this master changed since the previous update.
     changed: BTreeSet<MinionId>,
 }
 
-/// Who is attached where, as one master knows it.
+/// One master's view of which minion is attached to which master.
 #[derive(Debug)]
 pub struct Table {
     own: MasterId,
+    /// A random id of this run of the master, by which peers detect a restart.
     boot: u64,
+    /// The sessions of the minions that are attached to this master.
     seats: BTreeMap<MinionId, Seat>,
     peers: BTreeMap<MasterId, Peer>,
+    /// The last master and the departure time of each disconnected minion.
     gone: BTreeMap<MinionId, (MasterId, LogicalTime)>,
-    /// What this master could take on.
+    /// The rate and burst at which this master can accept more minions.
     room: AttachRoom,
-    /// Why this master's kernel refuses the configured `tcp_congestion`, if it does.
+    /// The reason why this master's kernel rejects the configured `tcp_congestion`, if it does.
     congestion_refusal: Option<String>,
 }
 
 impl Table {
-    /// An empty table of the master `own`; `boot` is drawn by the caller.
+    /// Creates an empty table for the master `own`. `boot` is a random number that identifies this
+    /// run of the master, so that peers can detect a restart.
     pub fn new(own: MasterId, boot: u64) -> Self {
         Self {
             own,
@@ -181,8 +188,8 @@ impl Table {
         }
     }
 
-    /// The other masters are now exactly these. Seats of a master that left the master list go with
-    /// it.
+    /// Replaces the set of peers with `masters`, ignoring this master. The sessions of a removed
+    /// master are dropped with it.
     pub fn set_peers(&mut self, masters: &BTreeSet<MasterId>, now: Duration) {
         self.peers.retain(|id, _| masters.contains(id));
         for id in masters.iter().filter(|id| **id != self.own) {
@@ -190,7 +197,8 @@ impl Table {
         }
     }
 
-    /// What this master could take on now; the others hear of it with the next message.
+    /// Sets the rate and burst at which this master can accept more minions. Peers receive the
+    /// values with the next update.
     pub fn set_room(&mut self, room: AttachRoom) {
         self.room = room;
     }
@@ -210,17 +218,19 @@ impl Table {
         self.peers.get(&master)?.congestion_refusal.clone()
     }
 
-    /// What the other masters that answer could take on together.
+    /// Returns the total rate and burst at which the other responsive masters can accept more
+    /// minions.
     pub fn room_of_others(&self, now: Duration) -> AttachRoom {
-        let heard =
+        let capacities =
             self.peers.iter().filter(|(id, _)| self.hears(**id, now)).map(|(_, peer)| peer.room);
-        heard.fold(AttachRoom::default(), |sum, room| AttachRoom {
-            rate: sum.rate.saturating_add(room.rate),
-            burst: sum.burst.saturating_add(room.burst),
+        capacities.fold(AttachRoom::default(), |sum, capacity| AttachRoom {
+            rate: sum.rate.saturating_add(capacity.rate),
+            burst: sum.burst.saturating_add(capacity.burst),
         })
     }
 
-    /// A minion is attached here. Answers what changed for the cluster.
+    /// Records that a minion has attached to this master, and returns the resulting change in the
+    /// cluster's presence.
     pub fn attach(&mut self, seat: Seat) -> Change {
         let minion = seat.minion.clone();
         let from = self.holder(&minion);
@@ -232,7 +242,8 @@ impl Table {
         change
     }
 
-    /// A minion is no longer attached here.
+    /// Records that `minion` detached from this master at cluster time `at`, and returns the
+    /// resulting change in the cluster's presence.
     pub fn detach(&mut self, minion: &MinionId, at: LogicalTime) -> Change {
         let mut change = Change::default();
         if self.seats.remove(minion).is_some() {
@@ -242,8 +253,8 @@ impl Table {
         change
     }
 
-    /// A minion that is attached here measured a round trip. The others hear of it with the next
-    /// message, if it says anything new.
+    /// Records the round-trip time, in microseconds, that an attached minion measured. The value is
+    /// stored and sent to peers only if it differs significantly from the previous one.
     pub fn note_round_trip(&mut self, minion: &MinionId, round_trip_us: u64) {
         let Some(seat) = self.seats.get_mut(minion) else { return };
         if seat.round_trip_us.is_none_or(|before| is_other_round_trip(before, round_trip_us)) {
@@ -252,7 +263,8 @@ impl Table {
         }
     }
 
-    /// Keeps what the agent of a minion that is attached here says of itself; whether that is news.
+    /// Stores the status that an attached minion's agent reports. Returns whether the status
+    /// changed, which is `false` if the minion is not attached to this master.
     pub fn note_agent(&mut self, minion: &MinionId, agent: &AgentReport) -> bool {
         let Some(seat) = self.seats.get_mut(minion).filter(|seat| seat.agent != *agent) else {
             return false;
@@ -262,13 +274,18 @@ impl Table {
         true
     }
 
-    /// The agents that work as `minion` through other masters that answer.
+    /// Returns the status reports of the agents that are attached as `minion` to other responsive
+    /// masters.
     pub fn agents_elsewhere(&self, minion: &MinionId, now: Duration) -> Vec<AgentReport> {
-        let heard = self.peers.values().filter(|peer| is_heard(peer, now));
-        heard.filter_map(|peer| Some(peer.seats.get(minion)?.agent.clone())).collect()
+        let responsive = self.peers.values().filter(|peer| is_heard(peer, now));
+        responsive.filter_map(|peer| Some(peer.seats.get(minion)?.agent.clone())).collect()
     }
 
-    /// Takes `update` from `from`.
+    /// Applies a presence update from the master `from`. Returns the response for the sender and
+    /// the resulting change in the cluster's presence.
+    ///
+    /// The response reports a gap if the sender is not a known peer, or if the update is a delta
+    /// that does not directly follow the last accepted one. The sender then sends a full list.
     pub fn handle_update(
         &mut self,
         from: MasterId,
@@ -281,22 +298,27 @@ impl Table {
         peer.known = true;
         peer.room = update.room;
         peer.congestion_refusal = update.congestion_refusal;
-        let follows = peer
+
+        // A delta is valid only directly after the previous update from the same boot.
+        let is_in_sequence = peer
             .last
             .is_some_and(|(boot, last)| boot == update.boot && update.sequence == last + 1);
-        if !update.whole && !follows {
-            // Its seats stay as they were; the whole list that now follows corrects them.
+        if !update.whole && !is_in_sequence {
+            // Keep the peer's sessions as they are, until the full list corrects them.
             return (Heard::Gap, change);
         }
 
         peer.last = Some((update.boot, update.sequence));
-        let mut left = update.departed;
+
+        // A full list also implies that every minion missing from it has left. The exact time is
+        // unknown, so use the newest attach time as an estimate.
+        let mut departures = update.departed;
         if update.whole {
             let listed: BTreeSet<&MinionId> =
                 update.attached.iter().map(|seat| &seat.minion).collect();
             let latest = update.attached.iter().map(|seat| seat.since).max().unwrap_or_default();
             let unlisted = peer.seats.values().filter(|seat| !listed.contains(&seat.minion));
-            left.extend(
+            departures.extend(
                 unlisted.map(|seat| Departure {
                     minion: seat.minion.clone(),
                     at: seat.since.max(latest),
@@ -304,6 +326,7 @@ impl Table {
             );
         }
 
+        // Add the new and changed sessions, and then remove the ended ones.
         for seat in update.attached {
             let minion = seat.minion.clone();
             let before = self.holder(&minion);
@@ -316,7 +339,7 @@ impl Table {
             change.note(minion, before, after);
         }
 
-        for Departure { minion, at } in left {
+        for Departure { minion, at } in departures {
             let before = self.holder(&minion);
             if self.peers.get_mut(&from).is_some_and(|peer| peer.seats.remove(&minion).is_some()) {
                 self.leave(before, from, &minion, at, &mut change);
@@ -326,15 +349,19 @@ impl Table {
         (Heard::Taken, change)
     }
 
-    /// The next message to `to`: only what it lacks, `None` if there is no such peer. Empty if it
-    /// lacks nothing, which still says that this master lives. The caller reports the outcome with
-    /// [`Table::handle_heard`].
+    /// Builds the next presence update for the master `to`, or returns `None` if it is not a peer.
+    ///
+    /// The update is a delta if the peer accepted the previous one, and a full list otherwise. An
+    /// empty delta still shows that this master is alive. The caller must report the outcome with
+    /// [`PresenceTable::handle_ack`].
     pub fn poll_update(&mut self, to: MasterId) -> Option<PresenceUpdate> {
         let boot = self.boot;
         let gone = &self.gone;
         let seats = &self.seats;
         let owed = &mut self.peers.get_mut(&to)?.owed;
         owed.sequence += 1;
+
+        // A peer that is out of sync gets all sessions, and any other only the changed ones.
         let whole = !owed.synced;
         let changed = std::mem::take(&mut owed.changed);
         let attached = if whole {
@@ -342,6 +369,8 @@ impl Table {
         } else {
             changed.iter().filter_map(|minion| seats.get(minion).cloned()).collect()
         };
+
+        // A changed minion that has no session here any more has departed.
         let departed = changed.iter().filter(|minion| !seats.contains_key(minion)).map(|minion| {
             let at = gone.get(minion).map(|(_, at)| *at).unwrap_or_default();
             Departure { minion: minion.clone(), at }
@@ -361,19 +390,21 @@ impl Table {
         })
     }
 
-    /// What became of the last message to `to`; `None` if it is not known to have arrived.
-    pub fn handle_heard(&mut self, to: MasterId, heard: Option<Heard>) {
+    /// Records the response of the master `to` to the last presence update. `None` means that the
+    /// update is not known to have arrived. Unless the update was accepted, the next one is a full
+    /// list.
+    pub fn handle_heard(&mut self, to: MasterId, ack: Option<Heard>) {
         if let Some(peer) = self.peers.get_mut(&to) {
-            peer.owed.synced = heard == Some(Heard::Taken);
+            peer.owed.synced = ack == Some(Heard::Taken);
         }
     }
 
-    /// The other masters.
+    /// Returns the ids of the other masters.
     pub fn peers(&self) -> Vec<MasterId> {
         self.peers.keys().copied().collect()
     }
 
-    /// The other masters that have yet to be told of a change.
+    /// Returns the other masters for which there are unsent changes.
     pub fn owing(&self) -> Vec<MasterId> {
         self.peers
             .iter()
@@ -382,28 +413,28 @@ impl Table {
             .collect()
     }
 
-    /// The next message to every peer is whole: repairs whatever else went wrong.
+    /// Makes the next update to every peer a full list, which repairs any undetected divergence.
     pub fn resync(&mut self) {
         for peer in self.peers.values_mut() {
             peer.owed.synced = false;
         }
     }
 
-    /// Gives up on the sessions of masters that have been silent for [`LOST_AFTER`]: a minion that
-    /// is attached nowhere else has left, as of `at`. A master that comes back is asked for its
-    /// whole list.
+    /// Drops the sessions of masters that have been silent for [`LOST_AFTER`], and returns the
+    /// resulting change. A minion that is attached nowhere else is recorded as disconnected at
+    /// cluster time `at`. If such a master returns, it has to send a full list.
     pub fn poll_lost(&mut self, now: Duration, at: LogicalTime) -> Change {
         let mut change = Change::default();
-        let lost = |(_, peer): &(&MasterId, &mut Peer)| {
+        let is_lost = |(_, peer): &(&MasterId, &mut Peer)| {
             !peer.seats.is_empty() && now.saturating_sub(peer.heard) >= LOST_AFTER
         };
-        let mut left = Vec::new();
-        for (id, peer) in self.peers.iter_mut().filter(lost) {
+        let mut lost_sessions = Vec::new();
+        for (id, peer) in self.peers.iter_mut().filter(is_lost) {
             peer.last = None;
-            left.extend(peer.seats.keys().map(|minion| (*id, minion.clone())));
+            lost_sessions.extend(peer.seats.keys().map(|minion| (*id, minion.clone())));
         }
 
-        for (master, minion) in left {
+        for (master, minion) in lost_sessions {
             let before = self.holder(&minion);
             if let Some(peer) = self.peers.get_mut(&master) {
                 peer.seats.remove(&minion);
@@ -414,14 +445,16 @@ impl Table {
         change
     }
 
-    /// Forgets departures of minions that are no longer accepted.
+    /// Forgets the departures of minions for which `accepted` returns false.
     pub fn forget(&mut self, accepted: impl Fn(&MinionId) -> bool) {
         self.gone.retain(|minion, _| accepted(minion));
     }
 
-    /// Where `minion` is.
+    /// Returns whether `minion` is connected, to which master, and the details of its session. The
+    /// status is unknown if the minion is, or could be, attached to a master that recently fell
+    /// silent.
     pub fn where_is(&self, minion: &MinionId, now: Duration) -> Whereabouts {
-        let at = |presence, master, seat: &Seat| Whereabouts {
+        let from_seat = |presence, master, seat: &Seat| Whereabouts {
             presence,
             master: Some(master),
             since: Some(seat.since),
@@ -434,32 +467,34 @@ impl Table {
         };
 
         if let Some(seat) = self.seats.get(minion) {
-            return at(Presentness::Connected, self.own, seat);
+            return from_seat(Presentness::Connected, self.own, seat);
         }
 
-        let seated = self
+        // Prefer the newest session at a responsive peer to any session at a silent one.
+        let peer_seats = self
             .peers
             .iter()
             .filter_map(|(id, peer)| peer.seats.get(minion).map(|seat| (*id, peer, seat)));
-        let newest = |(_, _, seat): &(MasterId, &Peer, &Seat)| seat.since;
-        let heard = seated.clone().filter(|(_, peer, _)| is_heard(peer, now)).max_by_key(newest);
-        if let Some((id, _, seat)) = heard {
-            return at(Presentness::Connected, id, seat);
+        let attach_time = |(_, _, seat): &(MasterId, &Peer, &Seat)| seat.since;
+        let responsive =
+            peer_seats.clone().filter(|(_, peer, _)| is_heard(peer, now)).max_by_key(attach_time);
+        if let Some((id, _, seat)) = responsive {
+            return from_seat(Presentness::Connected, id, seat);
         }
-        if let Some((id, _, seat)) = seated.max_by_key(newest) {
-            return at(Presentness::Unknown, id, seat);
+        if let Some((id, _, seat)) = peer_seats.max_by_key(attach_time) {
+            return from_seat(Presentness::Unknown, id, seat);
         }
 
-        // Attached to no master that was heard: it may be at one that was not, for as long as that
-        // one counts.
-        let hidden =
+        // No master has reported the minion. It could still be attached to a silent master, unless
+        // that master has been silent long enough to count as lost.
+        let is_recently_silent =
             |peer: &Peer| !is_heard(peer, now) && now.saturating_sub(peer.heard) < LOST_AFTER;
-        let unknown = self.peers.values().any(hidden);
-        let last = self.gone.get(minion);
+        let unknown = self.peers.values().any(is_recently_silent);
+        let departure = self.gone.get(minion);
         Whereabouts {
             presence: if unknown { Presentness::Unknown } else { Presentness::Disconnected },
-            master: last.map(|(master, _)| *master),
-            since: last.map(|(_, at)| *at),
+            master: departure.map(|(master, _)| *master),
+            since: departure.map(|(_, from_seat)| *from_seat),
             version: None,
             round_trip_us: None,
             trouble: None,
@@ -469,25 +504,27 @@ impl Table {
         }
     }
 
-    /// Whether `master` answers: this one does.
+    /// Returns whether `master` is this master or has recently sent a presence update.
     pub fn hears(&self, master: MasterId, now: Duration) -> bool {
         master == self.own || self.peers.get(&master).is_some_and(|peer| is_heard(peer, now))
     }
 
-    /// How many sessions `master` has told of.
+    /// Returns the number of sessions that `master` last reported, or `None` if it is not a known
+    /// master.
     pub fn sessions_of(&self, master: MasterId) -> Option<u64> {
         let seats = if master == self.own { &self.seats } else { &self.peers.get(&master)?.seats };
         u64::try_from(seats.len()).ok()
     }
 
-    /// How much of the cluster is known.
+    /// Returns the number of masters whose sessions are currently known, and the total number of
+    /// masters. Both include this master.
     pub fn coverage(&self, now: Duration) -> Coverage {
         let heard = self.peers.values().filter(|peer| is_heard(peer, now)).count();
         let count = |peers: usize| cast::saturating::<u32>(peers + 1);
         Coverage { heard: count(heard), all: count(self.peers.len()) }
     }
 
-    /// Every minion with a seat on a master that answers.
+    /// Returns all minions that are attached to this master or to a responsive peer.
     pub fn connected(&self, now: Duration) -> BTreeSet<MinionId> {
         let peers = self
             .peers
@@ -497,8 +534,8 @@ impl Table {
         self.seats.keys().chain(peers).cloned().collect()
     }
 
-    /// The master that a minion works through, as far as reported: this one, or else the one with
-    /// the newest session.
+    /// Returns the master that `minion` is attached to. This master takes precedence, and otherwise
+    /// the peer with the newest session. Returns `None` if no master has reported a session.
     fn holder(&self, minion: &MinionId) -> Option<MasterId> {
         if self.seats.contains_key(minion) {
             return Some(self.own);
@@ -508,7 +545,9 @@ impl Table {
         seated.max().map(|(_, id)| id)
     }
 
-    /// `minion` has no seat with `master` any more; it was at `before`.
+    /// Adds to `change` the effect of removing the session of `minion` at `master`. `before` is the
+    /// minion's master before the removal. If the minion has no other session, its departure at
+    /// cluster time `at` is remembered.
     fn leave(
         &mut self,
         before: Option<MasterId>,
@@ -524,6 +563,7 @@ impl Table {
         change.note(minion.clone(), before, after);
     }
 
+    /// Marks the session of `minion` as changed, so that the next update to every peer includes it.
     fn owe(&mut self, minion: &MinionId) {
         for peer in self.peers.values_mut() {
             peer.owed.changed.insert(minion.clone());
@@ -531,13 +571,14 @@ impl Table {
     }
 }
 
-/// Whether a round trip says something else than the one before: by a quarter and more, and by more
-/// than a machine's noise.
+/// Returns whether a round-trip time differs significantly from the previous one: by at least a
+/// quarter, and by at least [`ROUND_TRIP_NOISE_US`].
 fn is_other_round_trip(before_us: u64, now_us: u64) -> bool {
-    let apart = before_us.abs_diff(now_us);
-    apart >= ROUND_TRIP_NOISE_US && apart.saturating_mul(4) >= before_us
+    let difference = before_us.abs_diff(now_us);
+    difference >= ROUND_TRIP_NOISE_US && difference.saturating_mul(4) >= before_us
 }
 
+/// Returns whether `peer` has sent an update within the last [`SILENT_AFTER`].
 fn is_heard(peer: &Peer, now: Duration) -> bool {
     peer.known && now.saturating_sub(peer.heard) < SILENT_AFTER
 }

@@ -1,5 +1,4 @@
-//! Three tables that tell each other, with messages that arrive, get lost and come from another
-//! boot.
+//! Tests of presence tables that exchange updates, including lost updates and restarted masters.
 
 use super::*;
 use Presentness::{Connected, Disconnected, Unknown};
@@ -38,6 +37,7 @@ fn moved(change: &Change) -> Vec<(MinionId, u64, u64)> {
     change.moved().map(|(minion, from, to)| (minion.clone(), from.0, to.0)).collect()
 }
 
+/// Returns the empty tables of masters 1 and 2, which have each other as peers.
 fn tables() -> [Table; 2] {
     let masters = BTreeSet::from([MasterId(1), MasterId(2)]);
     let table = |id: u64| {
@@ -48,43 +48,49 @@ fn tables() -> [Table; 2] {
     [table(1), table(2)]
 }
 
-/// One message from the first to the second; says what changed there.
+/// Delivers one update from `from` to `to`, followed by a full list if the receiver reports a gap.
+/// Returns the change that the receiver observed.
 fn tell(from: &mut Table, to: &mut Table, now: Duration) -> Change {
     let update = from.poll_update(to.own).expect("a peer");
-    let (heard, mut change) = to.handle_update(from.own, update, now);
-    from.handle_heard(to.own, Some(heard));
+    let (ack, mut change) = to.handle_update(from.own, update, now);
+    from.handle_heard(to.own, Some(ack));
 
-    if heard == Heard::Gap {
+    if ack == Heard::Gap {
         let update = from.poll_update(to.own).expect("a peer");
         assert!(update.whole, "a gap is repaired by a whole list");
-        let (heard, second) = to.handle_update(from.own, update, now);
-        from.handle_heard(to.own, Some(heard));
-        assert_eq!(heard, Heard::Taken);
+        let (ack, second) = to.handle_update(from.own, update, now);
+        from.handle_heard(to.own, Some(ack));
+        assert_eq!(ack, Heard::Taken);
         change = second;
     }
     change
 }
 
+/// Asserts that `table` reports `expected` for the minion `name`: its status, its master's id, and
+/// the time of its last attach or detach in seconds.
 fn check(
     table: &Table,
     name: &str,
     now: Duration,
-    expect: (Presentness, Option<u64>, Option<u64>),
+    expected: (Presentness, Option<u64>, Option<u64>),
 ) {
     let found = table.where_is(&minion(name), now);
-    let expect = (expect.0, expect.1.map(MasterId), expect.2.map(at));
-    assert_eq!((found.presence, found.master, found.since), expect, "{name}");
+    let expected = (expected.0, expected.1.map(MasterId), expected.2.map(at));
+    assert_eq!((found.presence, found.master, found.since), expected, "{name}");
 }
 
 #[test]
 fn who_comes_and_goes_at_one_master_is_known_at_the_other() {
     let [mut one, mut two] = tables();
     assert_eq!(new(&one.attach(seat("a", 5))).len(), 1);
+
     check(&two, "a", SECOND, (Unknown, None, None));
     assert_eq!(new(&tell(&mut one, &mut two, SECOND)), BTreeSet::from([minion("a")]));
 
     check(&two, "a", SECOND, (Connected, Some(1), Some(5)));
     assert_eq!(two.coverage(SECOND), Coverage { heard: 2, all: 2 });
+
+    // After the first full list, an update holds only the changes.
     one.attach(seat("b", 6));
     one.detach(&minion("a"), at(7));
     let update = one.poll_update(MasterId(2)).expect("a peer");
@@ -93,8 +99,8 @@ fn who_comes_and_goes_at_one_master_is_known_at_the_other() {
         "only what changed: {update:?}"
     );
 
-    let (heard, change) = two.handle_update(MasterId(1), update, SECOND);
-    one.handle_heard(MasterId(2), Some(heard));
+    let (ack, change) = two.handle_update(MasterId(1), update, SECOND);
+    one.handle_heard(MasterId(2), Some(ack));
     assert_eq!(
         (new(&change), lost(&change)),
         (BTreeSet::from([minion("b")]), BTreeSet::from([minion("a")]))
@@ -111,12 +117,12 @@ fn a_lost_message_is_noticed_and_repaired() {
     tell(&mut one, &mut two, SECOND);
     one.detach(&minion("a"), at(2));
 
-    // Sent, and it never arrives: the sender does not know, so the next one is whole.
+    // The update is lost and gets no response, so the sender follows it with a full list.
     one.poll_update(MasterId(2)).expect("a peer");
     one.handle_heard(MasterId(2), None);
     assert_eq!(lost(&tell(&mut one, &mut two, SECOND)), BTreeSet::from([minion("a")]));
 
-    // Lost while the sender believes that it arrived: the receiver sees the gap.
+    // The update is lost but the sender believes that it arrived. The receiver detects the gap.
     one.attach(seat("b", 3));
     one.poll_update(MasterId(2)).expect("a peer");
     one.handle_heard(MasterId(2), Some(Heard::Taken));
@@ -128,20 +134,22 @@ fn a_restarted_master_replaces_what_it_said_before() {
     let [mut one, mut two] = tables();
     one.attach(seat("a", 1));
     tell(&mut one, &mut two, SECOND);
-    let mut again = Table::new(MasterId(1), 11);
-    again.set_peers(&BTreeSet::from([MasterId(1), MasterId(2)]), Duration::ZERO);
-    again.attach(seat("b", 9));
-    let change = tell(&mut again, &mut two, 2 * SECOND);
+
+    // Master 1 restarts with a new boot id and a different minion.
+    let mut restarted = Table::new(MasterId(1), 11);
+    restarted.set_peers(&BTreeSet::from([MasterId(1), MasterId(2)]), Duration::ZERO);
+    restarted.attach(seat("b", 9));
+    let change = tell(&mut restarted, &mut two, 2 * SECOND);
     assert_eq!(
         (new(&change), lost(&change)),
         (BTreeSet::from([minion("b")]), BTreeSet::from([minion("a")]))
     );
 
-    // A receiver that restarted asks for everything, too.
+    // A restarted receiver also requests a full list.
     let mut fresh = Table::new(MasterId(2), 21);
     fresh.set_peers(&BTreeSet::from([MasterId(1), MasterId(2)]), Duration::ZERO);
-    again.attach(seat("c", 10));
-    tell(&mut again, &mut fresh, 3 * SECOND);
+    restarted.attach(seat("c", 10));
+    tell(&mut restarted, &mut fresh, 3 * SECOND);
     assert_eq!(fresh.connected(3 * SECOND), BTreeSet::from([minion("b"), minion("c")]));
 }
 
@@ -151,11 +159,14 @@ fn a_silent_masters_minions_are_unknown_then_gone_unless_they_turn_up_elsewhere(
     one.attach(seat("a", 1));
     one.attach(seat("b", 1));
     tell(&mut one, &mut two, SECOND);
-    let silent = SECOND + SILENT_AFTER;
-    check(&two, "a", silent, (Unknown, Some(1), Some(1)));
-    check(&two, "stranger", silent, (Unknown, None, None));
-    assert_eq!(two.coverage(silent), Coverage { heard: 1, all: 2 });
 
+    // Master 1 falls silent. Any minion might be attached to it.
+    let silent_at = SECOND + SILENT_AFTER;
+    check(&two, "a", silent_at, (Unknown, Some(1), Some(1)));
+    check(&two, "stranger", silent_at, (Unknown, None, None));
+    assert_eq!(two.coverage(silent_at), Coverage { heard: 1, all: 2 });
+
+    // Minion b moves to master 2.
     let change = two.attach(seat("b", 8));
     assert_eq!(
         (new(&change), moved(&change)),
@@ -163,16 +174,18 @@ fn a_silent_masters_minions_are_unknown_then_gone_unless_they_turn_up_elsewhere(
         "it moved, which is no arrival"
     );
 
-    check(&two, "b", silent, (Connected, Some(2), Some(8)));
-    assert!(two.poll_lost(silent, at(9)).is_empty());
-    let long = SECOND + LOST_AFTER;
-    assert_eq!(lost(&two.poll_lost(long, at(31))), BTreeSet::from([minion("a")]));
+    check(&two, "b", silent_at, (Connected, Some(2), Some(8)));
+    assert!(two.poll_lost(silent_at, at(9)).is_empty());
 
-    check(&two, "a", long, (Disconnected, Some(1), Some(31)));
-    check(&two, "stranger", long, (Disconnected, None, None));
+    // Once master 1 counts as lost, its remaining minion is disconnected.
+    let lost_at = SECOND + LOST_AFTER;
+    assert_eq!(lost(&two.poll_lost(lost_at, at(31))), BTreeSet::from([minion("a")]));
 
-    // It was only cut off: what it says next is a delta, which is refused, and then everything.
-    assert_eq!(new(&tell(&mut one, &mut two, long)), BTreeSet::from([minion("a")]));
+    check(&two, "a", lost_at, (Disconnected, Some(1), Some(31)));
+    check(&two, "stranger", lost_at, (Disconnected, None, None));
+
+    // Master 1 was only cut off. Its next delta is rejected, and its full list restores minion a.
+    assert_eq!(new(&tell(&mut one, &mut two, lost_at)), BTreeSet::from([minion("a")]));
 }
 
 #[test]
@@ -193,6 +206,8 @@ fn what_changes_within_a_moment_is_one_change() {
     let mut all = Change::default();
     let one = Some(MasterId(1));
     let two = Some(MasterId(2));
+
+    // Merge three successive changes. Each step is (minion, old master, new master).
     for steps in [
         vec![("a", None, one), ("b", None, one), ("e", one, two)],
         vec![("c", None, one), ("a", one, None), ("d", one, None), ("f", one, None)],
@@ -224,7 +239,7 @@ fn a_minion_that_moves_is_never_away_and_moves_once_at_every_master() {
     one.attach(seat("a", 1));
     tell(&mut one, &mut two, SECOND);
 
-    // It reaches the other master before it leaves the first.
+    // The minion attaches to master 2 before it detaches from master 1.
     assert_eq!(moved(&two.attach(seat("a", 5))), [(minion("a"), 1, 2)]);
     assert!(tell(&mut two, &mut one, SECOND).is_empty(), "it is still here");
     assert_eq!(moved(&one.detach(&minion("a"), at(6))), [(minion("a"), 1, 2)]);
@@ -239,7 +254,7 @@ fn a_round_trip_is_told_once_it_says_something_new_and_is_no_change() {
     tell(&mut one, &mut two, SECOND);
 
     let round_trip = |table: &Table| table.where_is(&minion("a"), SECOND).round_trip_us;
-    for (measured, told, expect) in [
+    for (measured, is_sent, expected) in [
         (400, true, 400),
         (1_900, false, 400),
         (30_000, true, 30_000),
@@ -247,9 +262,9 @@ fn a_round_trip_is_told_once_it_says_something_new_and_is_no_change() {
         (20_000, true, 20_000),
     ] {
         one.note_round_trip(&minion("a"), measured);
-        assert_eq!(!one.owing().is_empty(), told, "{measured} us");
+        assert_eq!(!one.owing().is_empty(), is_sent, "{measured} us");
         assert!(tell(&mut one, &mut two, SECOND).is_empty(), "no minion moved");
-        assert_eq!((round_trip(&one), round_trip(&two)), (Some(expect), Some(expect)));
+        assert_eq!((round_trip(&one), round_trip(&two)), (Some(expected), Some(expected)));
     }
 
     one.note_round_trip(&minion("stranger"), 5);

@@ -1,19 +1,21 @@
-//! Which minions have yet to accept which open jobs: the pure half of publishing.
+//! Tracks which minions have yet to accept which open jobs, and decides when to offer a job again.
+//! This part of publishing does no I/O.
 //!
 //! ```text
-//!   open ─▶ agenda, by time ── poll_overdue ─▶ offered again to attached minions that have not accepted, less and less often
-//!   seat ─▶ who is new here ── poll_seated ──▶ every open job that they have not accepted, oldest first, in bounded rounds
+//!   opened job ─▶ schedule ── poll_overdue ─▶ offered again, less and less often, to the
+//!                                             attached minions that have not accepted it
+//!   new minion ─▶ newcomers ─ poll_newcomers ─▶ offered its unaccepted jobs, oldest first
 //! ```
 //!
-//! A copy of what the tables say, kept in step by effects and rebuilt from the tables when effects
-//! were missed, so that the sweep costs bitmaps and not table scans. Jobs that are over are not in
-//! it: what a round costs does not grow with them.
+//! The ledger is a copy of data in the tables, so that a sweep needs only bitmap operations and no
+//! table scans. The effects of applied entries keep it current, and it is rebuilt if effects were
+//! missed. Finished jobs are removed, so they add nothing to the cost of a round.
 //!
-//! **Invariants.** A minion that has accepted or answered a job is never offered it again from
-//! here. A job whose time to live is over is not offered; it is forgotten only when the truth has
-//! settled it, because this master's estimate of the time may be wrong for a moment. A round looks
-//! at [`Round::jobs_max`] jobs and makes [`Round::offers_max`] offers at most; what is left over is
-//! due first in the next one.
+//! A minion that has accepted a job or returned is never offered that job again from here. An
+//! expired job is not offered. It stays in the ledger until the replicated state closes it, because
+//! this master's estimate of the time may be briefly wrong. One round examines at most
+//! [`OfferRound::jobs_max`] jobs and makes at most [`OfferRound::offers_max`] offers. The remaining
+//! work comes first in the next round.
 
 use roaring::RoaringBitmap;
 use saltern_wire::cast;
@@ -22,82 +24,91 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-/// How often the patience doubles at most: a minion that takes no offer is asked every sixteen
-/// seconds by default.
+/// The maximum number of times that the delay between repeated offers of a job doubles. With
+/// default settings, an unresponsive minion ends up with one offer every sixteen seconds.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// If no minion settles for this fraction of the patience, the remaining ones are offered the job
-/// again.
+/// The divisor of the re-offer delay that gives a job's quiet period. If no minion accepts the job
+/// for that long, the remaining minions are offered it again.
 const QUIET_SHARE: u32 = 2;
 
-/// For so many patiences a job is put off at most while minions settle it.
+/// The longest time, in multiples of the re-offer delay, for which repeating an offer is postponed
+/// while other minions are still accepting the job.
 const PUT_OFF_MAX: u32 = 3;
 
-/// Jobs offered to a minion at once when it comes: they fit its session's queue, and the rest
-/// follow in the next rounds.
+/// The maximum number of jobs that a newly attached minion is offered in one round. This many fit
+/// into its session's queue, and the rest follow in later rounds.
 const JOBS_AT_ONCE_MAX: usize = 128;
 
-/// An open job.
+/// An open job that some minions have not accepted yet, with its schedule for repeated offers.
 #[derive(Debug, Clone)]
 struct Open {
+    /// The ordinals of the minions that have not accepted the job.
     waiting: RoaringBitmap,
     opened: LogicalTime,
     expires: LogicalTime,
-    /// When it is looked at again, monotonic: its place in the agenda.
+    /// The monotonic time at which the job is next examined. It is the job's key in the schedule.
     due: Duration,
-    /// How often it has been offered again to all who were there.
+    /// The number of times that the job was offered again to all attached minions that wait for it.
     rounds: u32,
-    /// The first number that the present round has not come to.
+    /// The ordinal at which to resume if a round ran out of offers midway through this job, or else
+    /// 0.
     from: u32,
-    /// When a minion settled last, and when it was due last before that put it off; monotonic.
+    /// The monotonic time at which a minion last accepted or finished the job.
     settled: Option<Duration>,
+    /// The monotonic time at which the next offer was due before it was postponed.
     asked: Duration,
 }
 
 impl Open {
-    /// Until when the job is left alone because minions still settle it: a fleet that is busy with
-    /// its answers is not helped by being asked once more. Not for ever: one whose frame was lost
-    /// waits meanwhile.
+    /// Returns the monotonic time until which the next offer is postponed, or `None` if it is not.
+    ///
+    /// An offer is postponed while minions are still accepting the job, because more offers would
+    /// only add to their load. The delay is limited, because a minion that missed the job waits
+    /// meanwhile.
     fn put_off(&self, round: &Round) -> Option<Duration> {
         let quiet_from = self.settled? + round.patience / QUIET_SHARE;
-        let last = self.asked + round.patience.saturating_mul(PUT_OFF_MAX);
-        (round.now < quiet_from.min(last)).then_some(quiet_from.min(last))
+        let latest = self.asked + round.patience.saturating_mul(PUT_OFF_MAX);
+        (round.now < quiet_from.min(latest)).then_some(quiet_from.min(latest))
     }
 }
 
-/// A job to be offered.
+/// A job that is due to be offered, with the minions that should get the offer.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Due {
-    /// Which.
+    /// The id of the job.
     pub jid: JobId,
-    /// When the truth opened it.
+    /// The cluster time at which the job was opened.
     pub opened: LogicalTime,
-    /// Who has not accepted it.
+    /// The ordinals of the minions to offer the job to. None of them has accepted it yet.
     pub whom: RoaringBitmap,
 }
 
-/// What one round may do, and what it goes by.
+/// The current time and the work limits for one pass over the ledger of unaccepted jobs.
 #[derive(Debug, Clone, Copy)]
 pub struct Round {
-    /// The truth's time.
+    /// The cluster's logical time, against which the expiry of jobs is checked.
     pub time: LogicalTime,
-    /// This master's monotonic clock.
+    /// The time on this master's monotonic clock.
     pub now: Duration,
-    /// How long a job may stay unaccepted before it is offered again for the first time.
+    /// The time that a job may stay unaccepted before it is first offered again.
     pub patience: Duration,
-    /// Most offers.
+    /// The maximum number of offers in this round, counting one per job and minion.
     pub offers_max: u64,
-    /// Most jobs that are looked at.
+    /// The maximum number of jobs that this round examines.
     pub jobs_max: usize,
-    /// Spreads the next looks, so that masters and jobs do not keep in step.
+    /// A random number that jitters the delays, so that masters and jobs do not repeat offers in
+    /// step.
     pub random: u64,
 }
 
 impl Round {
-    /// How long until a job is looked at again after so many rounds: twice as long each time, and
-    /// up to a quarter more.
+    /// Returns the delay before the job `jid` is examined again, after `rounds` repeated offers.
+    /// The delay doubles with each round up to a limit, and has up to 25 % of jitter added.
     fn wait(&self, jid: JobId, rounds: u32) -> Duration {
         let base = self.patience.saturating_mul(1 << rounds.min(DOUBLINGS_MAX));
+
+        // Hash the jid and the random number into a share of 0 to 255, out of 1024.
         let [.., low] = jid.to_bytes();
         let mixed = (self.random ^ u64::from(low)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         let share = u32::try_from(mixed >> 56).unwrap_or(0);
@@ -105,18 +116,21 @@ impl Round {
     }
 }
 
-/// The open jobs.
+/// The open jobs that some minions have not accepted yet, and the schedule for offering them again.
 #[derive(Debug, Default)]
 pub struct Ledger {
     jobs: BTreeMap<JobId, Open>,
+    /// The jobs in the order of the monotonic time at which they are next examined.
     agenda: BTreeSet<(Duration, JobId)>,
-    /// Who came lately, by the last job that was offered to them.
+    /// The newly attached minions that still have to be offered the open jobs. They are grouped by
+    /// the last job that was examined for them, which is `None` at first.
     seated: BTreeMap<Option<JobId>, RoaringBitmap>,
 }
 
 impl Ledger {
-    /// A job was opened. Attached minions are offered it now or, failing that, at `due`
-    /// (monotonic).
+    /// Adds an open job that the minions in `waiting` have not accepted, replacing any earlier
+    /// record of it. The caller makes the first offer. The ledger repeats it at the monotonic time
+    /// `due`.
     pub fn open(
         &mut self,
         jid: JobId,
@@ -127,7 +141,7 @@ impl Ledger {
     ) {
         self.close(jid);
         if !waiting.is_empty() {
-            let open = Open {
+            let job = Open {
                 waiting,
                 opened,
                 expires,
@@ -138,102 +152,114 @@ impl Ledger {
                 asked: due,
             };
 
-            self.jobs.insert(jid, open);
+            self.jobs.insert(jid, job);
             self.agenda.insert((due, jid));
         }
     }
 
-    /// Minions whose turn in the job has come are offered it now; from now on they are among those
-    /// who wait.
+    /// Adds `minions`, which were just released to run a batch job, to those that must accept it.
+    /// The caller makes the first offer, and the ledger schedules a repeat no later than `due`.
     pub fn release(
         &mut self,
         jid: JobId,
-        whom: &RoaringBitmap,
+        minions: &RoaringBitmap,
         opened: LogicalTime,
         expires: LogicalTime,
         due: Duration,
     ) {
-        let Some(open) = self.jobs.get_mut(&jid) else {
-            return self.open(jid, whom.clone(), opened, expires, due);
+        let Some(job) = self.jobs.get_mut(&jid) else {
+            self.open(jid, minions.clone(), opened, expires, due);
+            return;
         };
 
-        open.waiting |= whom;
-        self.agenda.remove(&(open.due, jid));
+        job.waiting |= minions;
+        self.agenda.remove(&(job.due, jid));
 
-        // When it was due last stays: turns may follow each other without end, and a minion that
-        // missed its offer waits meanwhile.
-        (open.due, open.rounds) = (open.due.min(due), 0);
-        self.agenda.insert((open.due, jid));
+        // Do not reset the limit on postponing. Releases may follow each other indefinitely, and a
+        // minion that missed its offer would never get another.
+        job.due = job.due.min(due);
+        job.rounds = 0;
+        self.agenda.insert((job.due, jid));
     }
 
-    /// The minion has accepted the job, or owes nothing any more; seen at `now`, monotonic.
+    /// Records that the minion `ordinal` needs no more offers of the job, because it has accepted
+    /// or is done with it. `now` is the monotonic time. Removes the job once no minion is left.
     pub fn settle(&mut self, jid: JobId, ordinal: Ordinal, now: Duration) {
-        let Some(open) = self.jobs.get_mut(&jid) else { return };
-        if open.waiting.remove(ordinal.0) {
-            open.settled = Some(now);
+        let Some(job) = self.jobs.get_mut(&jid) else { return };
+        if job.waiting.remove(ordinal.0) {
+            job.settled = Some(now);
         }
-        if open.waiting.is_empty() {
+        if job.waiting.is_empty() {
             self.close(jid);
         }
     }
 
-    /// No minion owes an answer any more.
+    /// Removes a job that no longer needs to be offered to any minion.
     pub fn close(&mut self, jid: JobId) {
         if let Some(open) = self.jobs.remove(&jid) {
             self.agenda.remove(&(open.due, jid));
         }
     }
 
-    /// Jobs that some of `attached` have left unaccepted for too long, the longest due first, with
-    /// whom.
+    /// Returns the jobs that some of the `attached` minions have left unaccepted for too long, most
+    /// overdue first, and schedules their next offers. Stays within the limits of `round`.
     pub fn poll_overdue(&mut self, attached: &RoaringBitmap, round: &Round) -> Vec<Due> {
         let mut due = Vec::new();
-        let mut left = round.offers_max;
+        let mut offers_left = round.offers_max;
         for _ in 0..round.jobs_max {
-            let Some((at, jid)) =
-                self.agenda.first().copied().filter(|(at, _)| *at <= round.now && left > 0)
-            else {
+            let Some((due_at, jid)) = self.agenda.first().copied() else { break };
+            if due_at > round.now || offers_left == 0 {
                 break;
-            };
+            }
 
             self.agenda.pop_first();
-            let Some(open) = self.jobs.get_mut(&jid) else { continue };
-            if let Some(later) = open.put_off(round).filter(|_| open.from == 0) {
-                open.due = later;
+            let Some(job) = self.jobs.get_mut(&jid) else { continue };
+
+            // Postpone the job while minions are still accepting it, unless an earlier round has
+            // already begun to offer it.
+            if let Some(later) = job.put_off(round)
+                && job.from == 0
+            {
+                job.due = later;
                 self.agenda.insert((later, jid));
                 continue;
             }
 
-            let mut whom = RoaringBitmap::new();
-            if open.expires > round.time {
-                whom = &open.waiting & attached;
-                whom.remove_range(..open.from);
+            // Select the attached minions that still need an offer. An expired job gets none.
+            let mut minions = RoaringBitmap::new();
+            if job.expires > round.time {
+                minions = &job.waiting & attached;
+                minions.remove_range(..job.from);
             }
 
-            if whom.len() > left {
-                // The remaining minions stay due, and come first in the next round.
+            if minions.len() > offers_left {
+                // The round has too few offers left. Keep the job due, so that the next round
+                // resumes with the remaining minions.
                 let taken: RoaringBitmap =
-                    whom.iter().take(cast::saturating::<usize>(left)).collect();
-                open.from = taken.max().map_or(0, |last| last.saturating_add(1));
-                open.due = at;
-                whom = taken;
+                    minions.iter().take(cast::saturating::<usize>(offers_left)).collect();
+                job.from = taken.max().map_or(0, |last| last.saturating_add(1));
+                job.due = due_at;
+                minions = taken;
             } else {
-                (open.from, open.due) = (0, round.now + round.wait(jid, open.rounds));
-                open.rounds = open.rounds.saturating_add(1);
-                open.asked = open.due;
+                // Every minion gets its offer, so back off before the next one.
+                job.from = 0;
+                job.due = round.now + round.wait(jid, job.rounds);
+                job.rounds = job.rounds.saturating_add(1);
+                job.asked = job.due;
             }
 
-            self.agenda.insert((open.due, jid));
-            left -= whom.len();
-            if !whom.is_empty() {
-                due.push(Due { jid, opened: open.opened, whom });
+            self.agenda.insert((job.due, jid));
+            offers_left -= minions.len();
+            if !minions.is_empty() {
+                due.push(Due { jid, opened: job.opened, whom: minions });
             }
         }
 
         due
     }
 
-    /// The minion has just come: it is to be offered whatever it has not accepted.
+    /// Registers a newly attached minion, so that it is offered every open job that it has not
+    /// accepted.
     pub fn seat(&mut self, ordinal: Ordinal) {
         for group in self.seated.values_mut() {
             group.remove(ordinal.0);
@@ -241,86 +267,95 @@ impl Ledger {
         self.seated.entry(None).or_default().insert(ordinal.0);
     }
 
-    /// Jobs for those who came lately and are among `attached`, oldest first. Those who are nearly
-    /// through go first.
+    /// Returns the next offers for the newly attached minions that are still in `attached`, oldest
+    /// job first. Minions that are closest to the end of the job list are served first. Work beyond
+    /// the limits of `round` is left for the next call.
     pub fn poll_seated(&mut self, attached: &RoaringBitmap, round: &Round) -> Vec<Due> {
         let mut due = Vec::new();
-        let mut behind: BTreeMap<Option<JobId>, RoaringBitmap> = BTreeMap::new();
-        let mut offers = round.offers_max;
-        let mut jobs = round.jobs_max;
-        while let Some((from, group)) = self.seated.pop_last() {
+        let mut unfinished: BTreeMap<Option<JobId>, RoaringBitmap> = BTreeMap::new();
+        let mut offers_left = round.offers_max;
+        let mut jobs_left = round.jobs_max;
+        while let Some((resume_after, group)) = self.seated.pop_last() {
             let group = group & attached;
             if group.is_empty() {
                 continue;
             }
 
-            let mut place = from;
-            let mut given = 0;
-            let mut through = true;
-            let after = from.map_or(Bound::Unbounded, Bound::Excluded);
-            for (jid, open) in self.jobs.range((after, Bound::Unbounded)) {
-                if offers == 0 || jobs == 0 || given == JOBS_AT_ONCE_MAX {
-                    through = false;
+            // Continue through the jobs from where this group stopped, until a limit is hit.
+            let mut last_examined = resume_after;
+            let mut jobs_offered = 0;
+            let mut is_finished = true;
+            let after = resume_after.map_or(Bound::Unbounded, Bound::Excluded);
+            for (jid, job) in self.jobs.range((after, Bound::Unbounded)) {
+                if offers_left == 0 || jobs_left == 0 || jobs_offered == JOBS_AT_ONCE_MAX {
+                    is_finished = false;
                     break;
                 }
 
-                (place, jobs) = (Some(*jid), jobs - 1);
-                let whom = if open.expires > round.time {
-                    &open.waiting & &group
+                last_examined = Some(*jid);
+                jobs_left -= 1;
+
+                let minions = if job.expires > round.time {
+                    &job.waiting & &group
                 } else {
                     RoaringBitmap::new()
                 };
-                if !whom.is_empty() {
-                    (offers, given) = (offers.saturating_sub(whom.len()), given + 1);
-                    due.push(Due { jid: *jid, opened: open.opened, whom });
+                if !minions.is_empty() {
+                    offers_left = offers_left.saturating_sub(minions.len());
+                    jobs_offered += 1;
+                    due.push(Due { jid: *jid, opened: job.opened, whom: minions });
                 }
             }
 
-            if !through {
-                *behind.entry(place).or_default() |= group;
+            if !is_finished {
+                *unfinished.entry(last_examined).or_default() |= group;
             }
         }
 
-        self.seated = behind;
+        self.seated = unfinished;
         due
     }
 
-    /// Takes over who came lately from a ledger that this one replaces.
-    pub fn succeed(&mut self, before: Self) {
-        let all = before.seated.into_values().reduce(|all, group| all | group).unwrap_or_default();
+    /// Takes over the newly attached minions from `previous`, the ledger that this one replaces.
+    /// They start again from the oldest job.
+    pub fn succeed(&mut self, previous: Self) {
+        let all =
+            previous.seated.into_values().reduce(|all, group| all | group).unwrap_or_default();
         if !all.is_empty() {
             *self.seated.entry(None).or_default() |= all;
         }
     }
 
-    /// How many jobs at least one minion has yet to accept.
+    /// Returns the number of jobs that at least one minion has yet to accept.
     pub fn len(&self) -> usize {
         self.jobs.len()
     }
 
-    /// Whether no job waits to be accepted.
+    /// Returns whether no job is waiting to be accepted.
     pub fn is_empty(&self) -> bool {
         self.jobs.is_empty()
     }
 }
 
-/// How a job reaches the minions that are attached here.
+/// The way in which a job is sent to the minions attached to this master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route {
-    /// In one sealed frame to all.
+    /// One encrypted frame is broadcast to all minions.
     Fanout,
-    /// Down each targeted session.
+    /// Each targeted minion gets the job through its own session.
     Direct,
 }
 
-/// Targeted minions below which one frame to all is never worth it.
+/// The number of targeted minions up to which a job is never broadcast, because sessions are
+/// cheaper.
 const FANOUT_MIN: u64 = 16;
 
-/// One in so many attached minions has to be targeted for a frame to all: measured, sessions are
-/// cheaper below.
+/// The share of attached minions that a job must exceed to be broadcast, as one in this many.
+/// Measurements show that sessions are cheaper below that share.
 const FANOUT_SHARE: u64 = 5;
 
-/// Chooses the route for a job that targets `targeted` of the `attached` accepted minions here.
+/// Chooses whether to broadcast a job that targets `targeted` of the `attached` accepted minions on
+/// this master.
 pub fn route(targeted: u64, attached: u64) -> Route {
     if targeted > FANOUT_MIN && targeted.saturating_mul(FANOUT_SHARE) > attached {
         Route::Fanout

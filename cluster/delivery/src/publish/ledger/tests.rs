@@ -1,4 +1,4 @@
-//! The sweep by itself: who is offered what, when, and how much at once.
+//! Tests of which minions the ledger offers which jobs, when, and how many at a time.
 
 use super::*;
 
@@ -16,7 +16,8 @@ fn set(numbers: &[u32]) -> RoaringBitmap {
     numbers.iter().collect()
 }
 
-/// A round at `now` seconds that may do everything; patience is two seconds, and nothing is spread.
+/// Returns a round at `now` seconds without work limits. Its re-offer delay is two seconds, and job
+/// 1 gets no jitter.
 fn round(now: u32) -> Round {
     Round {
         time: at(1),
@@ -28,8 +29,8 @@ fn round(now: u32) -> Round {
     }
 }
 
-fn due(number: u64, whom: &[u32]) -> Due {
-    Due { jid: jid(number), opened: at(1), whom: set(whom) }
+fn due(number: u64, minions: &[u32]) -> Due {
+    Due { jid: jid(number), opened: at(1), whom: set(minions) }
 }
 
 #[test]
@@ -61,28 +62,28 @@ fn a_fleet_that_is_busy_with_its_answers_is_not_asked_again() {
     let all: RoaringBitmap = (1..100).collect();
     ledger.open(jid(1), all.clone(), at(1), at(1000), 2 * SECOND);
 
-    // One answers every half second, and the frame of the last one was lost.
-    let mut asked = Vec::new();
-    for half in 1..40_u32 {
-        let now = SECOND / 2 * half;
-        if half < 6 {
-            ledger.settle(jid(1), Ordinal(half), now);
+    // Five minions accept, one every half second. The other 94 have missed the broadcast.
+    let mut offers = Vec::new();
+    for half_seconds in 1..40_u32 {
+        let now = SECOND / 2 * half_seconds;
+        if half_seconds < 6 {
+            ledger.settle(jid(1), Ordinal(half_seconds), now);
         }
         for due in ledger.poll_overdue(&all, &Round { now, ..round(0) }) {
-            asked.push((now, due.whom.len()));
+            offers.push((now, due.whom.len()));
         }
     }
 
     assert_eq!(
-        asked[0],
+        offers[0],
         (SECOND * 7 / 2, 94),
-        "a second after the last answer, and not at two seconds: {asked:?}"
+        "a second after the last answer, and not at two seconds: {offers:?}"
     );
 
-    // Answers that drip for ever put it off three patiences, no more.
+    // An endless trickle of acceptances postpones the offer by at most three re-offer delays (6 s).
     ledger.open(jid(2), all.clone(), at(1), at(1000), 22 * SECOND);
 
-    let first = (40..80_u32).map(|half| SECOND / 2 * half).find(|now| {
+    let first_offer_at = (40..80_u32).map(|half_seconds| SECOND / 2 * half_seconds).find(|now| {
         ledger.settle(jid(2), Ordinal(u32::try_from(now.as_millis() / 500).expect("small")), *now);
         ledger
             .poll_overdue(&all, &Round { now: *now, ..round(0) })
@@ -90,7 +91,7 @@ fn a_fleet_that_is_busy_with_its_answers_is_not_asked_again() {
             .any(|due| due.jid == jid(2))
     });
 
-    assert_eq!(first, Some(28 * SECOND));
+    assert_eq!(first_offer_at, Some(28 * SECOND));
 }
 
 #[test]
@@ -99,28 +100,28 @@ fn who_missed_its_turn_is_asked_again_while_further_turns_keep_coming() {
     let all: RoaringBitmap = (0..1_000).collect();
     ledger.open(jid(1), set(&[0]), at(1), at(1000), 2 * SECOND);
 
-    // A turn begins every second and settles half a second later; the offer of the first one was
-    // lost.
-    let mut asked = Vec::new();
-    for half in 2..60_u32 {
-        let now = SECOND / 2 * half;
-        let turn = half / 2;
-        if half % 2 == 0 {
-            ledger.release(jid(1), &set(&[turn]), at(1), at(1000), now + 2 * SECOND);
+    // Every second another minion is released, and accepts half a second later. Minion 0 has missed
+    // its offer, so record the times at which it gets another.
+    let mut offer_times = Vec::new();
+    for half_seconds in 2..60_u32 {
+        let now = SECOND / 2 * half_seconds;
+        let ordinal = half_seconds / 2;
+        if half_seconds % 2 == 0 {
+            ledger.release(jid(1), &set(&[ordinal]), at(1), at(1000), now + 2 * SECOND);
         } else {
-            ledger.settle(jid(1), Ordinal(turn), now);
+            ledger.settle(jid(1), Ordinal(ordinal), now);
         }
 
-        let dues = ledger.poll_overdue(&all, &Round { now, ..round(0) });
-        asked.extend(dues.into_iter().filter(|due| due.whom.contains(0)).map(|_| now));
+        let due_offers = ledger.poll_overdue(&all, &Round { now, ..round(0) });
+        offer_times.extend(due_offers.into_iter().filter(|due| due.whom.contains(0)).map(|_| now));
     }
 
     assert_eq!(
-        asked.first(),
+        offer_times.first(),
         Some(&(8 * SECOND)),
-        "three patiences after it was due, no later: {asked:?}"
+        "three patiences after it was due, no later: {offer_times:?}"
     );
-    assert!(asked.len() >= 3, "and again until it answers: {asked:?}");
+    assert!(offer_times.len() >= 3, "and again until it answers: {offer_times:?}");
 }
 
 #[test]
@@ -148,17 +149,18 @@ fn a_round_makes_a_bounded_number_of_offers_and_the_next_goes_on_where_it_stoppe
         ledger.open(jid(number), all.clone(), at(1), at(1000), 2 * SECOND);
     }
 
+    // 3,000 offers are due. Poll with a limit of 300 until none are left.
     let mut offered: BTreeMap<JobId, RoaringBitmap> = BTreeMap::new();
     let mut rounds = 0;
     loop {
-        let dues = ledger.poll_overdue(&all, &Round { offers_max: 300, ..round(2) });
-        if dues.is_empty() {
+        let due_offers = ledger.poll_overdue(&all, &Round { offers_max: 300, ..round(2) });
+        if due_offers.is_empty() {
             break;
         }
 
         rounds += 1;
-        assert!(dues.iter().map(|due| due.whom.len()).sum::<u64>() <= 300);
-        for due in dues {
+        assert!(due_offers.iter().map(|due| due.whom.len()).sum::<u64>() <= 300);
+        for due in due_offers {
             let before = offered.entry(due.jid).or_default();
             assert!(before.is_disjoint(&due.whom), "no minion twice");
             *before |= due.whom;
@@ -176,7 +178,7 @@ fn a_round_makes_a_bounded_number_of_offers_and_the_next_goes_on_where_it_stoppe
 fn a_round_looks_at_a_bounded_number_of_jobs_and_in_turn_at_all() {
     let mut ledger = Ledger::default();
     for number in 1..=1_000 {
-        // Only the last is for an attached minion.
+        // Only the last job targets an attached minion.
         ledger.open(
             jid(number),
             set(&[if number == 1_000 { 1 } else { 2 }]),
@@ -196,24 +198,28 @@ fn a_round_looks_at_a_bounded_number_of_jobs_and_in_turn_at_all() {
 fn a_new_minion_is_offered_every_open_job_once_in_order_and_not_all_at_once() {
     let mut ledger = Ledger::default();
     let late = Duration::from_secs(1 << 20);
+
+    // Minions 7 and 8 are targeted by the even jobs, of which job 4 has expired.
     for number in 1..=500 {
-        let whom = if number % 2 == 0 { set(&[7, 8, 9]) } else { set(&[9]) };
+        let minions = if number % 2 == 0 { set(&[7, 8, 9]) } else { set(&[9]) };
         let expires = if number == 4 { at(1) } else { at(1000) };
-        ledger.open(jid(number), whom, at(1), expires, late);
+        ledger.open(jid(number), minions, at(1), expires, late);
     }
 
+    // Minion 7 attaches first, and minion 8 one round later.
     ledger.seat(Ordinal(7));
     let attached = set(&[7, 8]);
     let first = ledger.poll_seated(&attached, &round(1));
     assert_eq!(first.len(), JOBS_AT_ONCE_MAX);
     ledger.seat(Ordinal(8));
 
+    // Collect each minion's offers, and check the limit of every round.
     let mut offers: BTreeMap<u32, Vec<JobId>> = BTreeMap::new();
-    let mut dues = first;
+    let mut due_offers = first;
     let mut rounds = 0;
-    while !dues.is_empty() {
+    while !due_offers.is_empty() {
         let mut at_once: BTreeMap<u32, usize> = BTreeMap::new();
-        for due in dues {
+        for due in due_offers {
             for ordinal in &due.whom {
                 *at_once.entry(ordinal).or_default() += 1;
                 offers.entry(ordinal).or_default().push(due.jid);
@@ -221,7 +227,7 @@ fn a_new_minion_is_offered_every_open_job_once_in_order_and_not_all_at_once() {
         }
 
         assert!(at_once.values().all(|count| *count <= JOBS_AT_ONCE_MAX), "{at_once:?}");
-        dues = ledger.poll_seated(&attached, &round(1));
+        due_offers = ledger.poll_seated(&attached, &round(1));
         rounds += 1;
     }
 
@@ -238,9 +244,9 @@ fn a_herd_costs_one_look_at_every_job_and_who_left_meanwhile_nothing() {
     ledger.open(jid(1), (0..2_000).collect(), at(1), at(1000), SECOND);
     (0..2_000).for_each(|ordinal| ledger.seat(Ordinal(ordinal)));
     let here: RoaringBitmap = (0..1_500).collect();
-    let dues = ledger.poll_seated(&here, &round(0));
-    assert_eq!(dues.len(), 1);
-    assert_eq!(dues[0].whom, here);
+    let due_offers = ledger.poll_seated(&here, &round(0));
+    assert_eq!(due_offers.len(), 1);
+    assert_eq!(due_offers[0].whom, here);
     assert_eq!(ledger.poll_seated(&here, &round(0)), []);
     assert!(ledger.seated.is_empty());
 }
@@ -257,7 +263,7 @@ fn a_ledger_that_takes_the_place_of_another_forgets_no_new_minion() {
 
 #[test]
 fn narrow_jobs_go_down_sessions_and_wide_ones_over_the_fanout() {
-    for (targeted, attached, expect) in [
+    for (targeted, attached, expected) in [
         (0, 0, Route::Direct),
         (16, 16, Route::Direct),
         (17, 17, Route::Fanout),
@@ -266,6 +272,6 @@ fn narrow_jobs_go_down_sessions_and_wide_ones_over_the_fanout() {
         (2000, 10_000, Route::Direct),
         (2001, 10_000, Route::Fanout),
     ] {
-        assert_eq!(route(targeted, attached), expect, "{targeted} of {attached}");
+        assert_eq!(route(targeted, attached), expected, "{targeted} of {attached}");
     }
 }

@@ -1,52 +1,55 @@
-//! Which session may send how many bytes of returns, and which is next: the pure half of flow
-//! control.
+//! The pure bookkeeping of flow control: how many bytes of returns each session may send, and which
+//! session is served next.
 //!
-//! **Invariants.** What is given and not yet answered stays below [`Credits::new`]'s bound, as long
-//! as minions keep to what they are given. Requests are served in order of arrival,
-//! [`QUANTUM_BYTES`] at a time; a minion that wants more joins the end of the queue. Credit is
-//! freed when its session ends or when it is unused for [`UNUSED_MAX`].
+//! **Invariants.** Credit that is granted and not yet answered stays within the limit passed to
+//! [`Credits::new`], as long as minions respect their credit. Requests are served in order of
+//! arrival, up to [`QUANTUM_BYTES`] at a time. A minion that needs more joins the end of the queue
+//! again. Credit is freed when its session ends or when it is unused for [`UNUSED_MAX`].
 
 use crate::sessions::roster::SessionId;
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// What is given at once: what one call carries, and more than the largest part of a return.
+/// The maximum credit in one grant, in bytes. This is the size limit of one call, which exceeds the
+/// largest part of a return.
 const QUANTUM_BYTES: u64 = SESSION_MESSAGE_BYTES_MAX as u64;
 
-/// How long what was given may stay unused before it is given to others: the time that a slow link
-/// takes for a quantum. Who uses it later finds the inbox's own bound.
+/// The time after which unused credit is reclaimed for other sessions. A slow connection needs this
+/// long to send one full grant. Returns that arrive later are limited only by the capacity of the
+/// inbox.
 const UNUSED_MAX: Duration = Duration::from_secs(5);
 
-/// What one session was given.
+/// The credit of one session. All amounts are in bytes.
 #[derive(Debug, Default)]
 struct Account {
-    /// Given and not used yet.
+    /// The credit that was granted and has not been used yet.
     unused: u64,
-    /// When that was given.
+    /// The monotonic time of the latest grant.
     given: Duration,
-    /// Used, and not answered yet.
+    /// The size of the returns that have arrived and have not been answered yet.
     under_way: u64,
-    /// What it waits for.
+    /// The credit that the session has requested and is waiting for.
     wanted: u64,
-    /// Whether it stands in the queue.
+    /// Whether the session is in the queue for credit.
     queued: bool,
 }
 
-/// The credit that a master gives.
+/// A master's ledger of credit for returns, with the queue of sessions that wait for credit.
 #[derive(Debug)]
 pub struct Credits {
     bytes_max: u64,
-    /// The sum over all accounts of what is unused and under way.
+    /// The sum of the unused and in-flight bytes of all accounts.
     held: u64,
     accounts: BTreeMap<SessionId, Account>,
     queue: VecDeque<SessionId>,
-    /// Accounts with something unused, in the order in which it was given. Some are settled by now.
+    /// The time and session of each recent grant, oldest first, for expiring unused credit. Some of
+    /// these grants may already be used up.
     unused: VecDeque<(Duration, SessionId)>,
 }
 
 impl Credits {
-    /// Starts with all of `bytes_max` available.
+    /// Creates a ledger in which all of `bytes_max` is available.
     pub fn new(bytes_max: u64) -> Self {
         Self {
             bytes_max,
@@ -57,8 +60,8 @@ impl Credits {
         }
     }
 
-    /// The session wants to send so many bytes: what it was given before and has not used is free
-    /// again.
+    /// Queues a request for `bytes` of credit, which replaces the session's earlier request. Any
+    /// unused credit of the session is freed.
     pub fn want(&mut self, session: SessionId, bytes: u64) {
         let account = self.accounts.entry(session).or_default();
         self.held -= std::mem::take(&mut account.unused);
@@ -69,16 +72,17 @@ impl Credits {
         self.close_if_idle(session);
     }
 
-    /// Returns of so many bytes came, beyond the window of their session.
+    /// Records that `session` has sent `bytes` of returns beyond its window. Bytes that exceed its
+    /// credit are counted too.
     pub fn spend(&mut self, session: SessionId, bytes: u64) {
         let account = self.accounts.entry(session).or_default();
-        let unused = account.unused.min(bytes);
-        account.unused -= unused;
+        let covered = account.unused.min(bytes);
+        account.unused -= covered;
         account.under_way += bytes;
-        self.held += bytes - unused;
+        self.held += bytes - covered;
     }
 
-    /// Returns of so many bytes were answered.
+    /// Frees the credit for `bytes` of returns from `session` that have been answered.
     pub fn settle(&mut self, session: SessionId, bytes: u64) {
         let Some(account) = self.accounts.get_mut(&session) else { return };
         let settled = account.under_way.min(bytes);
@@ -87,7 +91,7 @@ impl Credits {
         self.close_if_idle(session);
     }
 
-    /// The session is over.
+    /// Frees all credit of a session that has ended, and removes the session from the queue.
     pub fn end(&mut self, session: SessionId) {
         if let Some(account) = self.accounts.remove(&session) {
             self.held -= account.unused + account.under_way;
@@ -97,11 +101,15 @@ impl Credits {
         }
     }
 
-    /// Whom to give how much now, if the inbox has room for `room` bytes.
-    pub fn poll(&mut self, now: Duration, room: u64) -> Vec<(SessionId, u64)> {
+    /// Reclaims expired credit, and then grants credit to waiting sessions in order, up to
+    /// `capacity` bytes in total.
+    ///
+    /// Returns each session that received credit, with the amount in bytes.
+    pub fn poll(&mut self, now: Duration, capacity: u64) -> Vec<(SessionId, u64)> {
         self.take_back(now);
-        let mut given = Vec::new();
-        let mut left = self.bytes_max.saturating_sub(self.held).min(room);
+
+        let mut grants = Vec::new();
+        let mut available = self.bytes_max.saturating_sub(self.held).min(capacity);
         while let Some(session) = self.queue.front().copied() {
             let Some(account) = self.accounts.get_mut(&session) else {
                 self.queue.pop_front();
@@ -109,44 +117,49 @@ impl Credits {
             };
 
             let bytes = account.wanted.min(QUANTUM_BYTES);
-            if bytes > left {
+            if bytes > available {
                 break;
             }
 
             self.queue.pop_front();
             account.queued = false;
             if bytes == 0 {
-                // It wants nothing any more.
+                // The session has withdrawn its request.
                 self.close_if_idle(session);
                 continue;
             }
 
-            (account.wanted, account.unused, account.given) = (0, bytes, now);
+            account.wanted = 0;
+            account.unused = bytes;
+            account.given = now;
             self.unused.push_back((now, session));
-            (self.held, left) = (self.held + bytes, left - bytes);
-            given.push((session, bytes));
+            self.held += bytes;
+            available -= bytes;
+            grants.push((session, bytes));
         }
 
-        given
+        grants
     }
 
-    /// How many bytes are given and not answered.
+    /// Returns the bytes of credit that are granted or in use and not yet answered.
     pub fn held(&self) -> u64 {
         self.held
     }
 
-    /// How many sessions wait for their turn.
+    /// Returns the number of sessions that wait for credit.
     pub fn waiting(&self) -> usize {
         self.queue.len()
     }
 
+    /// Frees the credit that has been unused for [`UNUSED_MAX`].
     fn take_back(&mut self, now: Duration) {
-        while let Some((given, session)) =
-            self.unused.pop_front_if(|(given, _)| now.saturating_sub(*given) >= UNUSED_MAX)
+        while let Some((granted_at, session)) = self
+            .unused
+            .pop_front_if(|(granted_at, _)| now.saturating_sub(*granted_at) >= UNUSED_MAX)
         {
-            // It may have been given more since.
+            // Skip the session if it has received a newer grant since.
             let Some(account) =
-                self.accounts.get_mut(&session).filter(|account| account.given == given)
+                self.accounts.get_mut(&session).filter(|account| account.given == granted_at)
             else {
                 continue;
             };
@@ -156,6 +169,7 @@ impl Credits {
         }
     }
 
+    /// Removes the account of `session` if it has no credit and no request.
     fn close_if_idle(&mut self, session: SessionId) {
         let is_idle =
             |account: &Account| !account.queued && account.unused + account.under_way == 0;
@@ -187,7 +201,7 @@ mod tests {
         assert_eq!(given, [(s(1), MIB), (s(2), MIB), (s(3), MIB)]);
         assert_eq!(credits.poll(SECOND, u64::MAX), []);
 
-        // The first one sends, asks again, and is answered: it comes behind the fourth.
+        // Session 1 uses its credit and requests more. It is now behind session 4 in the queue.
         credits.spend(s(1), MIB);
         credits.want(s(1), 9 * MIB);
         assert_eq!(credits.poll(SECOND, u64::MAX), [], "it is under way");
@@ -208,7 +222,8 @@ mod tests {
         assert_eq!(credits.poll(5 * SECOND, u64::MAX), []);
         assert_eq!(credits.poll(6 * SECOND, u64::MAX), [(s(2), 300)]);
 
-        // It comes late all the same, and is counted for as long as it is under way.
+        // Session 1 sends after its credit has expired. The bytes still count while they are in
+        // flight.
         credits.spend(s(1), MIB);
         assert_eq!(credits.held(), MIB + 300);
 
@@ -230,8 +245,8 @@ mod tests {
     #[test]
     fn a_minion_that_keeps_changing_its_request_has_one_place_in_the_queue() {
         let mut credits = Credits::new(MIB);
-        for wish in 0..1_000 {
-            credits.want(s(1), wish % 2);
+        for round in 0..1_000 {
+            credits.want(s(1), round % 2);
             credits.want(s(2), 7);
         }
 
@@ -255,32 +270,36 @@ mod tests {
     #[test]
     fn whatever_sessions_do_the_sum_is_that_of_their_accounts() {
         let mut credits = Credits::new(5 * MIB);
+
+        // A linear congruential generator with a fixed seed keeps the test reproducible.
         let mut state = 7_u64;
-        let mut draw = |bound: u64| {
+        let mut random_below = |bound: u64| {
             state = state
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) % bound
         };
 
+        // Apply random operations for nine sessions. A grant must never exceed the limit, and the
+        // total must match the accounts after every step.
         for step in 0..20_000_u64 {
-            let session = s(draw(9));
-            let bytes = draw(2 * MIB);
-            match draw(5) {
+            let session = s(random_below(9));
+            let bytes = random_below(2 * MIB);
+            match random_below(5) {
                 0 => credits.want(session, bytes),
                 1 => credits.spend(session, bytes),
                 2 => credits.settle(session, bytes),
-                3 if draw(20) == 0 => credits.end(session),
+                3 if random_below(20) == 0 => credits.end(session),
                 _ => {
                     let before = credits.held();
-                    let given: u64 = credits
+                    let granted: u64 = credits
                         .poll(Duration::from_millis(step), u64::MAX)
                         .iter()
-                        .map(|(_, given)| given)
+                        .map(|(_, granted)| granted)
                         .sum();
                     assert!(
-                        given == 0 || credits.held() <= 5 * MIB,
-                        "{before} before, {given} more"
+                        granted == 0 || credits.held() <= 5 * MIB,
+                        "{before} before, {granted} more"
                     );
                 }
             }

@@ -1,18 +1,17 @@
-//! Flow control for draining full outboxes: minions ask for credit, and get it in turn.
+//! Credit-based flow control for minions that drain a full outbox.
 //!
-//! ```text
-//!   minion ── Want(bytes) ──▶ Credits (a queue) ── Credit(bytes) ──▶ minion ── Return … ──▶ ReturnWindow ─▶ inbox
-//!                                   ▲───────────── answered, over, unused ─────────────────┘
-//! ```
+//! A minion may send returns without permission as long as they fit its session's window
+//! ([`RETURN_WINDOW_BYTES`]). To send more, it requests credit with a `Want` message. The master
+//! queues these requests and grants them in order with `Credit` messages. Credit becomes free again
+//! when the returns have been answered, when the session ends, or when it stays unused.
 //!
-//! Returns that fit a session's window ([`RETURN_WINDOW_BYTES`]) come unasked and cost nothing
-//! here. Beyond it a fleet that comes back with full outboxes would send at once what its masters
-//! need minutes for, to be refused and sent again.
+//! Without flow control, a fleet that reconnects with full outboxes would send minutes of work at
+//! once, only to have it refused and sent again.
 //!
-//! **Invariants.** A master reads at most [`CREDIT_BYTES_MAX`] beyond the windows at one time, of
-//! minions that keep to it; of those that do not, the inbox takes what it has room for. Nothing is
-//! given while no majority is in reach, or while the inbox is full: what would come could not be
-//! committed.
+//! **Invariants.** If minions respect their credit, a master holds at most [`CREDIT_BYTES_MAX`]
+//! beyond the windows at any time. Minions that ignore it are limited by the capacity of the inbox.
+//! No credit is granted without a quorum or while the inbox is full, because the returns could not
+//! be committed.
 
 pub mod credits;
 
@@ -32,14 +31,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Most bytes of returns that are given and not answered: half of what the inbox holds, and about
-/// what a second commits.
+/// The maximum credit in bytes that may be granted and not yet answered. This is half of the
+/// inbox's capacity, and about the amount that is committed in one second.
 const CREDIT_BYTES_MAX: u64 = ROOM_BYTES as u64 / 2;
 
-/// How often it is looked whether those who wait can be given something, when nothing else says so.
+/// The interval at which waiting credit requests are checked, in addition to the checks that events
+/// trigger.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The credit of one master. Cheap to clone.
+/// A handle to a master's flow control, which grants minions credit for sending returns. Cheap to
+/// clone.
 #[derive(Clone)]
 pub struct Credit(Arc<Shared>);
 
@@ -57,15 +58,18 @@ struct Accounts {
 }
 
 impl Credit {
-    /// Of a master with this inbox. [`Credit::run`] has to run beside it.
+    /// Creates the flow control for the returns that go into `inbox`. The caller must also spawn
+    /// [`Self::run`].
     pub fn new(replica: Arc<dyn Replica>, clock: Arc<dyn Clock>, inbox: Inbox) -> Self {
         let accounts =
             Accounts { credits: Credits::new(CREDIT_BYTES_MAX), queues: BTreeMap::new() };
         Self(Arc::new(Shared { replica, clock, inbox, accounts: Mutex::new(accounts) }))
     }
 
-    /// Gives what a quorum that came back, room in the inbox or unused credit allow, until
-    /// `cancel`.
+    /// Periodically grants credit to waiting sessions until `cancel` fires.
+    ///
+    /// This picks up the changes that trigger no event: a restored quorum, free space in the inbox,
+    /// and expired credit.
     pub async fn run(self, cancel: CancellationToken) {
         loop {
             let pause = if self.0.accounts.lock().credits.waiting() > 0 {
@@ -81,12 +85,13 @@ impl Credit {
         }
     }
 
-    /// A session begins whose minion sends by credit.
+    /// Announces flow control to a newly admitted minion that supports it, by sending a credit of
+    /// zero bytes.
     pub fn open(&self, send_queue: &SendQueue) {
         send_queue.push(Arc::new(ToMinion::Credit { bytes: 0 }));
     }
 
-    /// The session wants to send so many bytes.
+    /// Queues a session's request for `bytes` of credit. The grant is sent through `send_queue`.
     pub fn want(&self, session: SessionId, bytes: u64, send_queue: &SendQueue) {
         {
             let mut accounts = self.0.accounts.lock();
@@ -96,7 +101,7 @@ impl Credit {
         self.give();
     }
 
-    /// The session is over.
+    /// Releases the credit of a session that has ended, and grants it to waiting sessions.
     pub fn end(&self, session: SessionId) {
         {
             let mut accounts = self.0.accounts.lock();
@@ -106,59 +111,71 @@ impl Credit {
         self.give();
     }
 
-    /// Bytes that are given and not answered, and sessions that wait for their turn.
+    /// Returns the bytes of credit that are granted but not yet answered, and the number of
+    /// sessions that wait for credit.
     pub fn figures(&self) -> (u64, usize) {
         let accounts = self.0.accounts.lock();
         (accounts.credits.held(), accounts.credits.waiting())
     }
 
+    /// Records that a session has sent `bytes` of returns beyond its window.
     fn spend(&self, session: SessionId, bytes: usize) {
         self.0.accounts.lock().credits.spend(session, bytes as u64);
     }
 
+    /// Releases the credit for `bytes` of answered returns, and grants it to waiting sessions.
     fn settle(&self, session: SessionId, bytes: usize) {
         self.0.accounts.lock().credits.settle(session, bytes as u64);
         self.give();
     }
 
-    /// Gives what may be given now.
+    /// Grants as much credit to waiting sessions as the limits allow now, and notifies their
+    /// minions.
     fn give(&self) {
-        let given: Vec<(SendQueue, u64)> = {
+        let granted: Vec<(SendQueue, u64)> = {
             let mut accounts = self.0.accounts.lock();
 
-            // Without a majority they wait, and so they do while the log takes less than comes.
-            // What was given and is not here yet needs its room as well.
-            let fresh = accounts.credits.waiting() > 0 && self.0.replica.quorum().fresh;
+            // Grant nothing without a quorum. Otherwise offer half of the inbox's free space, which
+            // shrinks when returns arrive faster than the log commits them. Outstanding credit
+            // needs space too, so subtract it.
+            let may_grant = accounts.credits.waiting() > 0 && self.0.replica.quorum().fresh;
             let free = ROOM_BYTES.saturating_sub(self.0.inbox.held_bytes()) as u64;
-            let room = if fresh { (free / 2).saturating_sub(accounts.credits.held()) } else { 0 };
-            let given = accounts.credits.poll(self.0.clock.monotonic(), room);
-            given
-                .into_iter()
-                .filter_map(|(session, bytes)| Some((accounts.queues.remove(&session)?, bytes)))
-                .collect()
+            let available =
+                if may_grant { (free / 2).saturating_sub(accounts.credits.held()) } else { 0 };
+
+            let mut grants = Vec::new();
+            for (session, bytes) in accounts.credits.poll(self.0.clock.monotonic(), available) {
+                if let Some(send_queue) = accounts.queues.remove(&session) {
+                    grants.push((send_queue, bytes));
+                }
+            }
+            grants
         };
 
-        for (send_queue, bytes) in given {
+        for (send_queue, bytes) in granted {
             send_queue.push(Arc::new(ToMinion::Credit { bytes }));
         }
     }
 }
 
-/// What the returns of one session weigh that are under way. Its end is the session's.
+/// The accounting of one session's returns in flight, in bytes. Dropping it releases the session's
+/// credit.
 pub struct ReturnWindow {
     credit: Credit,
     session: SessionId,
-    /// Bytes of the window that are in use.
+    /// The number of bytes of the window that are in use.
     used: Arc<AtomicUsize>,
 }
 
 impl ReturnWindow {
-    /// Of a session that has sent nothing.
+    /// Creates an empty window for `session`.
     pub fn new(credit: Credit, session: SessionId) -> Self {
         Self { credit, session, used: Arc::default() }
     }
 
-    /// Counts a call with these parts until what comes of this is dropped.
+    /// Counts a call with the return `parts` as in flight until the returned guard is dropped.
+    ///
+    /// The call is charged to the session's window if it fits, and to its credit otherwise.
     pub fn charge(&self, parts: &[ReturnPart]) -> InFlight {
         let bytes = parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum();
 
@@ -173,7 +190,8 @@ impl ReturnWindow {
         InFlight { bytes, window: None, credit: Some((self.credit.clone(), self.session)) }
     }
 
-    /// It wants to send so many bytes more.
+    /// Requests credit for sending `bytes` beyond the window. The grant is sent through
+    /// `send_queue`.
     pub fn want(&self, bytes: u64, send_queue: &SendQueue) {
         self.credit.want(self.session, bytes, send_queue);
     }
@@ -185,7 +203,8 @@ impl Drop for ReturnWindow {
     }
 }
 
-/// A call under way.
+/// A guard for a return call in flight. Dropping it frees the window space or the credit that the
+/// call used.
 pub struct InFlight {
     bytes: usize,
     window: Option<Arc<AtomicUsize>>,

@@ -1,24 +1,22 @@
-//! The queue of minions that want to attach: a token bucket with reservations. Pure: time, rate and
-//! random bytes are arguments.
+//! The admission queue for minions that want to attach: a token bucket with reservations.
 //!
-//! ```text
-//!   newcomer ─▶ a token that is not yet reserved? ─ yes ─▶ enters
-//!                    │ no
-//!                    ▼
-//!              a place at the end of the queue: come back in N ms, with this ticket
-//!                    │
-//!   at its slot ─▶ enters, before every newcomer
-//! ```
+//! A new minion is admitted at once if the bucket has a token that is not reserved. Otherwise it
+//! gets a reservation at the end of the queue: a time at which to come back (its slot) and a
+//! ticket. At that time it is admitted ahead of all new minions. The module is pure: the time, the
+//! rate and random bytes are arguments.
 //!
-//! **Invariants.** Between any two moments no more enter than the burst and what the rate gives.
-//! Places are given in the order of arrival, spaced by the rate. A place that is due reserves a
-//! token for [`RESERVED`], so a punctual minion is never overtaken by a later one. An unclaimed
-//! token goes to the next minion that asks, so an unused place costs the fleet only its turn. A
-//! ticket is valid once, until [`GRACE`] after its slot; an unknown ticket is ignored. Memory is
-//! bounded by [`PLACES_MAX`].
+//! **Invariants.** In any interval, admissions do not exceed the burst plus what the rate allows.
+//! Reservations are made in order of arrival, spaced by the rate. A reservation that is due holds a
+//! token for half a second, so a punctual minion is never overtaken by a later one. An unclaimed
+//! token goes to the next minion that arrives, so an unused reservation costs the fleet only that
+//! one slot. A ticket is valid once, until [`GRACE`] after its slot. An unknown ticket is ignored.
+//! The number of reservations is bounded.
 //!
-//! One source may hold no more places than are left free for others. One that wastes what it gets
-//! (places run out unused, handshakes fail) holds only a few more places than it used recently: a
+//! One source (a network address) may hold no more reservations than remain free for others. A
+//! source is wasteful if too many of its reservations expire or too many of its handshakes fail.
+//! Such a source may hold only a small number of reservations, which grows with its recent
+//! successes. Thus a peer that hoards slots does not delay the fleet. A fleet behind one address,
+//! which wastes some slots in every reconnection storm, is not throttled.
 //! peer that hoards slots does not keep the fleet waiting, and a fleet behind one address, which
 //! wastes some in every storm, is not throttled by it.
 
@@ -27,58 +25,76 @@ use saltern_wire::handshake::slot::{SLOT_WAIT_MS_MAX, Slot, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Places at one time: as many as a master may have sessions.
+/// The maximum number of reservations at one time. It equals the number of sessions that a master
+/// may have.
 const PLACES_MAX: usize = 20_000;
 
-/// How long a token is kept for a minion whose slot has come: a lost packet, a busy machine.
+/// The time for which a token is held for a minion whose slot is due. It allows for a lost packet
+/// or a busy machine.
 const RESERVED: Duration = Duration::from_millis(500);
 
-/// How late a minion may come and still show its ticket. No token is kept for it that long; it
-/// enters with the next.
+/// The time after its slot for which a minion's ticket stays valid. No token is held that long, so
+/// a late minion is admitted with the next available token.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Who comes so much too early is let in: clocks tick in milliseconds.
+/// The time by which a minion may be early for its slot and still be admitted. It allows for clocks
+/// that tick in milliseconds.
 const EARLY: Duration = Duration::from_millis(5);
 
-/// Longest wait that is worth a place. Beyond it, a minion is asked to come again without one.
+/// The longest wait for which a reservation is made. If the queue is longer, a minion must retry
+/// later without a reservation.
 const WAIT_MAX: Duration = Duration::from_secs(45);
 
-/// When a minion without a place comes again: once the queue is half as long.
+/// The retry delay for a minion that got no reservation. By then, about half of a full queue has
+/// drained.
 const FULL_WAIT: Duration = Duration::from_secs(20);
 
-/// Places that a source may waste before it is trusted less; and four more for each that it used,
-/// because a source with a fleet behind it loses some in every storm: its minions may hold a place
-/// at every master and come to one.
+/// The number of reservations or handshakes that a source may waste before it counts as wasteful
+/// and is throttled.
 const WASTE_MAX: u32 = 32;
+/// The additional waste that a source is allowed for each successful handshake.
+///
+/// A fleet behind one address wastes some reservations in every reconnection storm, because a
+/// minion may hold one at every master but attaches to only one.
 const WASTE_PER_USE: u32 = 4;
 
-/// How far ahead the places of a source that wastes them are at least.
+/// The minimum wait for a minion from a wasteful source (an address that leaves many reservations
+/// unused).
 const WASTEFUL_WAIT: Duration = Duration::from_secs(1);
 
-/// Places at one time of a source that wastes them, and for each that it used of late.
+/// The base number of reservations that a wasteful source (an address that leaves many unused) may
+/// hold at one time.
 const WASTEFUL_PLACES_MAX: usize = 8;
+/// The additional reservations that a wasteful source may hold for each recent successful
+/// handshake.
 const WASTEFUL_PLACES_PER_USE: usize = 4;
 
-/// Sources that are remembered for what they wasted alone: the fleet's own need none, and who has
-/// thousands of addresses is kept out by other limits.
+/// The number of tracked source addresses above which a failed handshake no longer adds a new one.
+/// Well-behaved minions need no entry, and other limits stop an attacker with thousands of
+/// addresses.
 const SOURCES_MAX: usize = 4096;
 
-/// How often what sources wasted counts for half.
+/// The interval at which each source's counts of wasted and used admissions are halved.
 const FORGIVE_EVERY: Duration = Duration::from_secs(30);
 
-/// A reserved place.
+/// A minion's reservation in the admission queue.
 #[derive(Debug, Clone)]
 struct Place {
+    /// The secret that the minion's ticket must contain.
     secret: [u8; 16],
+    /// The monotonic time at which the minion should come back.
     at: Duration,
     source: String,
 }
 
-/// What is remembered of one source.
+/// The recent behaviour of the minions from one network address.
 #[derive(Debug, Clone, Default)]
 struct Source {
+    /// The number of reservations that the source currently holds.
     held: usize,
+    /// The number of recent expired reservations and failed handshakes.
     wasted: u32,
+    /// The number of recent successful handshakes.
     used: u32,
 }
 
@@ -88,56 +104,65 @@ impl Source {
     }
 }
 
-/// What becomes of a minion that wants to attach.
+/// The admission queue's decision about a minion that wants to attach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may go on.
+    /// The minion may proceed with its handshake.
     Enter,
-    /// It is to come again.
+    /// The minion must come back after the given wait. It gets a ticket unless the queue is full.
     Wait(Slot),
-    /// It is to come again, and is one of a source that takes slots for nothing.
+    /// The minion must retry later and gets no ticket, because its address wastes too many
+    /// reservations.
     Refuse(Slot),
 }
 
-/// What happened so far.
+/// The counters of the admission queue since its creation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SlotCounts {
-    /// Those who entered without waiting.
+    /// The number of minions that were admitted without waiting.
     pub entered: u64,
-    /// Slots that were given.
+    /// The number of reservations that were made.
     pub given: u64,
-    /// Slots at which a minion came and entered.
+    /// The number of reservations whose minion came back and was admitted.
     pub taken: u64,
-    /// Slots at which no minion came.
+    /// The number of reservations that expired unused.
     pub expired: u64,
-    /// Those who were sent away without a slot.
+    /// The number of minions that were turned away without a reservation.
     pub refused: u64,
 }
 
-/// The queue.
+/// The admission queue, which limits the rate at which minions attach and reserves time slots for
+/// those that must wait.
 #[derive(Debug)]
 pub struct Slots {
     rate: f64,
     burst: f64,
     tokens: f64,
+    /// The time up to which tokens have been added to the bucket.
     counted: Duration,
+    /// The time at which the sources' counts were last halved.
     forgiven: Duration,
+    /// The number of the next ticket.
     next: u64,
-    /// When the newest place is, of those who are not made to wait longer.
+    /// The time of the latest slot that was reserved for a source that is not wasteful.
     last: Duration,
-    /// Until when those who were asked to wait once more are spread.
+    /// The latest time to which a returning minion was postponed for lack of a token.
     again: Duration,
+    /// The reservations by ticket number.
     places: BTreeMap<u64, Place>,
+    /// The slot time and ticket number of every reservation, in order of time.
     order: BTreeSet<(Duration, u64)>,
-    /// Up to when places have been looked at, and how many are due of them and hold a token.
+    /// The time for which `due` was last computed.
     looked: Duration,
+    /// The number of reservations that are due and currently hold a token.
     due: usize,
     sources: BTreeMap<String, Source>,
     counts: SlotCounts,
 }
 
 impl Slots {
-    /// An empty queue, in which `burst` may enter at once and then `rate` a second.
+    /// Creates an empty queue that admits `burst` minions at once and then `rate` minions per
+    /// second.
     pub fn new(rate: f64, burst: f64, now: Duration) -> Self {
         Self {
             rate: rate.max(1.0),
@@ -157,7 +182,7 @@ impl Slots {
         }
     }
 
-    /// From now on `rate` a second may enter, and `burst` at once.
+    /// Changes the limits to `rate` admissions per second and `burst` admissions at once.
     pub fn set_rate(&mut self, rate: f64, burst: f64, now: Duration) {
         self.fill(now);
         self.rate = rate.max(1.0);
@@ -165,22 +190,25 @@ impl Slots {
         self.tokens = self.tokens.min(self.burst);
     }
 
-    /// How many a second may enter.
+    /// Returns the number of minions that may be admitted per second.
     pub fn rate(&self) -> f64 {
         self.rate
     }
 
-    /// How many places are held.
+    /// Returns the number of current reservations.
     pub fn waiting(&self) -> usize {
         self.places.len()
     }
 
-    /// What happened so far.
+    /// Returns the queue's counters since its creation.
     pub fn counts(&self) -> SlotCounts {
         self.counts
     }
 
-    /// A minion from `source` wants to attach. `secret` is for the ticket, if it gets one.
+    /// Decides whether a minion from the address `source` may attach now or must come back later.
+    ///
+    /// `ticket` is the minion's ticket from an earlier attempt, if any. `secret` provides the
+    /// random bytes for a new ticket.
     pub fn arrive(
         &mut self,
         source: &str,
@@ -195,20 +223,22 @@ impl Slots {
         }
     }
 
-    /// The handshake of one that entered from `source` is over: whether it brought a session.
+    /// Records the outcome of an admitted minion's handshake for its address `source`. `served` is
+    /// whether the handshake led to a session.
     pub fn handle_over(&mut self, source: &str, served: bool) {
         let full = self.sources.len() >= SOURCES_MAX;
         match self.sources.get_mut(source) {
             Some(known) if served => known.used = known.used.saturating_add(1),
             Some(known) => known.wasted = known.wasted.saturating_add(1),
             None if served || full => {}
-            None => drop(
-                self.sources.insert(source.to_owned(), Source { wasted: 1, ..Source::default() }),
-            ),
+            None => {
+                self.sources.insert(source.to_owned(), Source { wasted: 1, ..Source::default() });
+            }
         }
     }
 
-    /// Releases the slots that were not claimed in time.
+    /// Advances the queue to `now`: refills the bucket, releases expired reservations and decays
+    /// the statistics of the sources.
     pub fn poll(&mut self, now: Duration) {
         self.fill(now);
         self.look(now);
@@ -216,8 +246,8 @@ impl Slots {
         while let Some((at, number)) = self.order.first().copied()
             && at + GRACE < now
         {
-            if let Some(place) = self.take(number)
-                && let Some(source) = self.sources.get_mut(&place.source)
+            if let Some(reservation) = self.take(number)
+                && let Some(source) = self.sources.get_mut(&reservation.source)
             {
                 source.wasted = source.wasted.saturating_add(1);
             }
@@ -227,37 +257,40 @@ impl Slots {
         if now.saturating_sub(self.forgiven) >= FORGIVE_EVERY {
             self.forgiven = now;
             for source in self.sources.values_mut() {
-                (source.wasted, source.used) = (source.wasted / 2, source.used / 2);
+                source.wasted /= 2;
+                source.used /= 2;
             }
             self.sources.retain(|_, source| source.held > 0 || source.wasted > 0);
         }
     }
 
-    /// Places whose slot has come hold a token, and those that are [`RESERVED`] late none any more.
+    /// Updates the count of reservations that hold a token. A reservation holds one from its slot
+    /// time until half a second later.
     fn look(&mut self, now: Duration) {
         if now <= self.looked {
             return;
         }
 
-        let begun = self.order.range((self.looked, u64::MAX)..=(now, u64::MAX)).count();
-        let over = |at: Duration| at.saturating_sub(RESERVED);
-        let ended = match now.checked_sub(RESERVED) {
+        let became_due = self.order.range((self.looked, u64::MAX)..=(now, u64::MAX)).count();
+        let hold_start = |at: Duration| at.saturating_sub(RESERVED);
+        let lapsed = match now.checked_sub(RESERVED) {
             Some(end) if self.looked >= RESERVED => {
-                self.order.range((over(self.looked), u64::MAX)..=(end, u64::MAX)).count()
+                self.order.range((hold_start(self.looked), u64::MAX)..=(end, u64::MAX)).count()
             }
             Some(end) => self.order.range(..=(end, u64::MAX)).count(),
             None => 0,
         };
 
-        self.due = (self.due + begun).saturating_sub(ended);
+        self.due = (self.due + became_due).saturating_sub(lapsed);
         self.looked = now;
     }
 
-    /// Whether a place holds a token.
+    /// Returns whether a reservation for the time `at` currently holds a token.
     fn is_due(&self, at: Duration) -> bool {
         at <= self.looked && at + RESERVED > self.looked
     }
 
+    /// Adds the tokens that have accrued until `now`, up to the burst size.
     fn fill(&mut self, now: Duration) {
         let passed = now.saturating_sub(self.counted).as_secs_f64();
         self.counted = self.counted.max(now);
@@ -265,19 +298,22 @@ impl Slots {
     }
 
     fn knows(&self, ticket: &Ticket) -> bool {
-        self.places.get(&ticket.number).is_some_and(|place| place.secret == ticket.secret)
+        self.places
+            .get(&ticket.number)
+            .is_some_and(|reservation| reservation.secret == ticket.secret)
     }
 
-    /// A minion returns with a ticket.
+    /// Handles a minion that returns with a valid ticket. Admits the minion if its slot is due and
+    /// a token is available, and gives it a new wait otherwise.
     fn come_back(&mut self, ticket: Ticket, now: Duration) -> Verdict {
-        let at = self.places.get(&ticket.number).map_or(now, |place| place.at);
+        let at = self.places.get(&ticket.number).map_or(now, |reservation| reservation.at);
         if now + EARLY < at {
             return Verdict::Wait(slot(at.saturating_sub(now), Some(ticket)));
         }
 
         if self.tokens < 1.0 {
-            // Many came late together, or the rate fell: one after the other, each behind the one
-            // that was told before.
+            // Many minions came late together, or the rate was lowered. Postpone this minion behind
+            // the last postponed one, so that they return one at a time.
             let missing = Duration::from_secs_f64((1.0 - self.tokens) / self.rate);
             let at = (now + missing).max(self.again + Duration::from_secs_f64(1.0 / self.rate));
             self.again = at;
@@ -291,37 +327,48 @@ impl Slots {
         Verdict::Enter
     }
 
-    /// A minion arrives without a ticket.
+    /// Handles a minion without a valid ticket. Admits the minion if an unreserved token is
+    /// available, and otherwise tries to reserve a slot for it.
     fn come_new(&mut self, source: &str, secret: [u8; 16], now: Duration) -> Verdict {
-        let known = self.sources.get(source);
-        let is_wasteful = known.is_some_and(Source::is_wasteful);
-        let held = known.map_or(0, |source| source.held);
+        let stats = self.sources.get(source);
+        let is_wasteful = stats.is_some_and(Source::is_wasteful);
+        let held = stats.map_or(0, |source| source.held);
 
-        // Tokens of places to come are still to be earned.
-        let left = self.tokens - self.due as f64;
-        if left >= 1.0 && !is_wasteful {
+        // Only due reservations hold tokens. The tokens for later ones have not accrued yet.
+        let free_tokens = self.tokens - self.due as f64;
+        if free_tokens >= 1.0 && !is_wasteful {
             self.tokens -= 1.0;
             self.counts.entered += 1;
             return Verdict::Enter;
         }
 
-        let step = Duration::from_secs_f64(1.0 / self.rate);
-        let wait = Duration::from_secs_f64((1.0 - left).max(0.0) / self.rate);
+        // Compute the wait until a token is free. A wasteful source waits longer.
+        let slot_spacing = Duration::from_secs_f64(1.0 / self.rate);
+        let wait = Duration::from_secs_f64((1.0 - free_tokens).max(0.0) / self.rate);
         let wait = if is_wasteful { wait.max(WASTEFUL_WAIT) } else { wait };
-        let free = PLACES_MAX.saturating_sub(self.places.len());
-        let used = known.map_or(0, |source| cast::saturating::<usize>(source.used));
-        let earned =
-            WASTEFUL_PLACES_MAX.saturating_add(used.saturating_mul(WASTEFUL_PLACES_PER_USE));
-        let held_max = if is_wasteful { free.min(earned) } else { free };
 
-        // Behind the one who came last; what a wasteful source is made to wait is for itself alone.
-        let at = (now + wait).max(if is_wasteful { now } else { self.last.max(self.again) + step });
+        // A source may hold as many reservations as remain free. A wasteful one has a lower limit.
+        let free_reservations = PLACES_MAX.saturating_sub(self.places.len());
+        let used = stats.map_or(0, |source| cast::saturating::<usize>(source.used));
+        let wasteful_limit =
+            WASTEFUL_PLACES_MAX.saturating_add(used.saturating_mul(WASTEFUL_PLACES_PER_USE));
+        let held_max =
+            if is_wasteful { free_reservations.min(wasteful_limit) } else { free_reservations };
+
+        // The new slot comes after the latest one. A wasteful source's slot is outside this order,
+        // so that its extra wait does not delay other minions.
+        let at = (now + wait).max(if is_wasteful {
+            now
+        } else {
+            self.last.max(self.again) + slot_spacing
+        });
         if held >= held_max || at.saturating_sub(now) > WAIT_MAX {
             self.counts.refused += 1;
             let slot = slot(FULL_WAIT, None);
             return if is_wasteful { Verdict::Refuse(slot) } else { Verdict::Wait(slot) };
         }
 
+        // Record the reservation.
         let number = self.next;
         self.next += 1;
         self.sources.entry(source.to_owned()).or_default().held += 1;
@@ -336,28 +383,33 @@ impl Slots {
         Verdict::Wait(slot(at.saturating_sub(now), Some(Ticket { number, secret })))
     }
 
+    /// Removes and returns the reservation with the ticket `number`, if it exists.
     fn take(&mut self, number: u64) -> Option<Place> {
-        let place = self.places.remove(&number)?;
-        self.due -= usize::from(self.is_due(place.at));
-        self.order.remove(&(place.at, number));
-        if let Some(source) = self.sources.get_mut(&place.source) {
+        let reservation = self.places.remove(&number)?;
+        self.due -= usize::from(self.is_due(reservation.at));
+        self.order.remove(&(reservation.at, number));
+        if let Some(source) = self.sources.get_mut(&reservation.source) {
             source.held -= 1;
         }
-        Some(place)
+        Some(reservation)
     }
 
+    /// Moves the reservation with the ticket `number` to the time `at`.
     fn postpone(&mut self, number: u64, at: Duration) {
-        let Some(before) = self.places.get(&number).map(|place| place.at) else { return };
+        let Some(before) = self.places.get(&number).map(|reservation| reservation.at) else {
+            return;
+        };
         self.due -= usize::from(self.is_due(before));
-        let Some(place) = self.places.get_mut(&number) else { return };
-        self.order.remove(&(place.at, number));
-        place.at = at;
+        let Some(reservation) = self.places.get_mut(&number) else { return };
+        self.order.remove(&(reservation.at, number));
+        reservation.at = at;
         self.order.insert((at, number));
         self.due += usize::from(self.is_due(at));
     }
 }
 
-/// Rounded up: a minion that comes a moment too early would be sent away once more.
+/// Builds the slot to send to a minion. The wait is rounded up to milliseconds, because a minion
+/// that came slightly early would be turned away again.
 fn slot(wait: Duration, ticket: Option<Ticket>) -> Slot {
     let wait_ms = cast::saturating::<u32>(wait.as_micros().div_ceil(1000)).min(SLOT_WAIT_MS_MAX);
     Slot { wait_ms, ticket }

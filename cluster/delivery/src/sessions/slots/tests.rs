@@ -1,4 +1,5 @@
-//! The rate and the order are kept, no minion starves, and cheating gains nothing.
+//! Tests that the admission queue keeps its rate and order, starves no minion, and gives no
+//! advantage to cheaters.
 
 use super::*;
 use proptest::prelude::*;
@@ -15,28 +16,30 @@ fn millis(slot: Slot) -> Duration {
     Duration::from_millis(slot.wait_ms.into())
 }
 
-/// A fleet that does as it is told: arrives at these times, comes back at its slots. Gives when
-/// each entered, in the order of arrival, with how often it came.
+/// Simulates minions that first arrive at the times in `arrivals` and come back exactly at their
+/// slots.
+///
+/// Returns each minion's admission time and number of attempts, in the order of `arrivals`.
 fn live(slots: &mut Slots, arrivals: &[Duration]) -> Vec<(Duration, u32)> {
     let mut due: BTreeSet<(Duration, usize)> = arrivals.iter().copied().zip(0..).collect();
     let mut tickets = vec![None; arrivals.len()];
     let mut entered = vec![(Duration::MAX, 0); arrivals.len()];
     let mut steps = 0;
-    while let Some((now, who)) = due.pop_first() {
+    while let Some((now, minion)) = due.pop_first() {
         steps += 1;
         assert!(steps < arrivals.len() * 50 + 1000, "the queue is stuck");
-        entered[who].1 += 1;
+        entered[minion].1 += 1;
 
         match slots.arrive(
-            &format!("10.0.{}.{}", who / 250, who % 250),
-            tickets[who],
+            &format!("10.0.{}.{}", minion / 250, minion % 250),
+            tickets[minion],
             secret(steps as u64),
             now,
         ) {
-            Verdict::Enter => entered[who].0 = now,
+            Verdict::Enter => entered[minion].0 = now,
             Verdict::Wait(slot) | Verdict::Refuse(slot) => {
-                tickets[who] = slot.ticket;
-                due.insert((now + millis(slot).max(Duration::from_millis(1)), who));
+                tickets[minion] = slot.ticket;
+                due.insert((now + millis(slot).max(Duration::from_millis(1)), minion));
             }
         }
     }
@@ -44,7 +47,8 @@ fn live(slots: &mut Slots, arrivals: &[Duration]) -> Vec<(Duration, u32)> {
     entered
 }
 
-/// No window of time holds more than the burst and what the rate gives.
+/// Asserts that no interval contains more admissions than `burst` plus what `rate` (per second)
+/// allows. `entered` holds each minion's admission time and number of attempts.
 fn within_the_rate(entered: &[(Duration, u32)], rate: f64, burst: f64) {
     let mut times: Vec<Duration> = entered.iter().map(|(at, _)| *at).collect();
     times.sort();
@@ -68,7 +72,7 @@ fn two_thousand_in_the_same_second_get_slots_and_enter_in_their_order() {
     let arrivals: Vec<_> = (0..2000).map(|at| Duration::from_micros(at * 500)).collect();
     let entered = live(&mut slots, &arrivals);
     within_the_rate(&entered, 1000.0, 200.0);
-    assert!(entered.iter().all(|(_, came)| *came <= 2), "once to ask, once to enter");
+    assert!(entered.iter().all(|(_, attempts)| *attempts <= 2), "once to ask, once to enter");
     assert!(
         entered.windows(2).all(|pair| pair[0].0 <= pair[1].0 + EARLY),
         "in the order in which they came"
@@ -99,7 +103,7 @@ fn who_comes_at_its_slot_goes_before_all_newcomers() {
 
     assert_eq!(slot.wait_ms, 100);
 
-    // Newcomers try all the time, just before it and just when it is due.
+    // New minions keep arriving, both shortly before the slot and exactly when it is due.
     for at in [10, 50, 99, 100, 100] {
         let verdict = slots.arrive("b", None, secret(at), Duration::from_millis(at));
         assert!(matches!(verdict, Verdict::Wait(_)), "{at}: {verdict:?}");
@@ -152,8 +156,8 @@ fn a_guessed_or_stolen_ticket_gains_nothing() {
 
     assert_eq!(slots.arrive("a", Some(held), secret(4), due), Verdict::Enter);
 
-    // One who saw it on the wire and comes first opens one handshake, and so the owner is a
-    // newcomer: no more enter than otherwise.
+    // An attacker who copies the ticket from the wire and arrives first gets one handshake. The
+    // owner then counts as a new minion, so the total number of admissions is unchanged.
     assert_eq!(slots.counts().taken, 1);
 }
 
@@ -176,40 +180,43 @@ fn unclaimed_places_are_released() {
 
 #[test]
 fn a_fleet_behind_one_address_that_wastes_most_of_its_places_comes_in_at_the_full_rate() {
-    // Every minion holds places at three masters and comes to one of them: two of three places here
-    // are wasted.
+    // Every minion holds a reservation at three masters and attaches to only one. Two thirds of the
+    // reservations at this master are therefore wasted.
     let rate = 500.0;
     let fleet = 3_000_usize;
     let mut slots = Slots::new(rate, 128.0, Duration::ZERO);
     let mut due: BTreeSet<(Duration, usize)> =
-        (0..fleet).map(|who| (Duration::from_micros(who as u64), who)).collect();
+        (0..fleet).map(|minion| (Duration::from_micros(minion as u64), minion)).collect();
     let mut tickets = vec![None; fleet];
 
-    let mut came = 0;
-    let mut last = Duration::ZERO;
+    let mut admitted = 0;
+    let mut last_admission = Duration::ZERO;
     let mut dials = 0;
-    while let Some((now, who)) = due.pop_first() {
+    while let Some((now, minion)) = due.pop_first() {
         dials += 1;
-        assert!(dials < fleet * 20, "{came} of {} after {dials} dials", fleet / 3);
+        assert!(dials < fleet * 20, "{admitted} of {} after {dials} dials", fleet / 3);
 
-        match slots.arrive("10.0.0.1", tickets[who], secret(dials as u64), now) {
+        match slots.arrive("10.0.0.1", tickets[minion], secret(dials as u64), now) {
             Verdict::Enter => {
                 slots.handle_over("10.0.0.1", true);
-                (came, last) = (came + 1, now);
+                admitted += 1;
+                last_admission = now;
             }
             Verdict::Wait(slot) | Verdict::Refuse(slot) => {
-                tickets[who] = slot.ticket;
-                if slot.ticket.is_none() || who % 3 == 0 {
-                    due.insert((now + millis(slot).max(Duration::from_millis(1)), who));
+                tickets[minion] = slot.ticket;
+
+                // Only every third minion comes back with its ticket.
+                if slot.ticket.is_none() || minion % 3 == 0 {
+                    due.insert((now + millis(slot).max(Duration::from_millis(1)), minion));
                 }
             }
         }
     }
 
-    assert!(came >= fleet / 3, "{came}");
+    assert!(admitted >= fleet / 3, "{admitted}");
     assert!(
-        last < SECOND * 8,
-        "{last:?}: 3,000 places at {rate} a second, however few of them are used"
+        last_admission < SECOND * 8,
+        "{last_admission:?}: 3,000 places at {rate} a second, however few of them are used"
     );
 }
 
@@ -217,10 +224,10 @@ fn a_fleet_behind_one_address_that_wastes_most_of_its_places_comes_in_at_the_ful
 fn who_collects_slots_for_nothing_does_not_keep_others_waiting() {
     let mut slots = Slots::new(1000.0, 500.0, Duration::ZERO);
     let mut now = Duration::ZERO;
-    let mut worst = Duration::ZERO;
+    let mut longest_wait = Duration::ZERO;
 
-    // Two thousand a second from one address, which never come back and say nothing once inside;
-    // one of the fleet every tenth of a second.
+    // An attacker connects 2,000 times per second from one address, never uses a ticket and never
+    // completes a handshake. A real minion arrives every 100 ms.
     for step in 0..60_000_u64 {
         now = Duration::from_millis(step);
         for _ in 0..2 {
@@ -234,11 +241,11 @@ fn who_collects_slots_for_nothing_does_not_keep_others_waiting() {
             && let Verdict::Wait(slot) =
                 slots.arrive(&format!("10.1.0.{}", step % 250), None, secret(step), now)
         {
-            worst = worst.max(millis(slot));
+            longest_wait = longest_wait.max(millis(slot));
         }
     }
 
-    assert!(worst <= Duration::from_millis(50), "the fleet waits {worst:?}");
+    assert!(longest_wait <= Duration::from_millis(50), "the fleet waits {longest_wait:?}");
     assert_eq!(slots.arrive("10.0.0.1", None, secret(1), now), Verdict::Enter);
     assert!(slots.sources.len() < 1000);
 }
@@ -281,20 +288,20 @@ fn a_rate_that_falls_makes_no_minion_begin_anew() {
     slots.set_rate(100.0, 1.0, Duration::ZERO);
 
     let mut due: BTreeSet<(Duration, usize)> = tickets.iter().map(|(at, _)| *at).zip(0..).collect();
-    let mut came = 0;
-    while let Some((now, who)) = due.pop_first() {
-        came += 1;
-        match slots.arrive("a", Some(tickets[who].1), secret(0), now) {
+    let mut attempts = 0;
+    while let Some((now, minion)) = due.pop_first() {
+        attempts += 1;
+        match slots.arrive("a", Some(tickets[minion].1), secret(0), now) {
             Verdict::Enter => {}
             Verdict::Wait(slot) => {
-                assert_eq!(slot.ticket, Some(tickets[who].1), "it keeps its place");
-                due.insert((now + millis(slot), who));
+                assert_eq!(slot.ticket, Some(tickets[minion].1), "it keeps its place");
+                due.insert((now + millis(slot), minion));
             }
             Verdict::Refuse(slot) => panic!("{slot:?}"),
         }
     }
 
-    assert!(came <= tickets.len() * 4, "{came} connections for {}", tickets.len());
+    assert!(attempts <= tickets.len() * 4, "{attempts} connections for {}", tickets.len());
     assert_eq!(slots.counts().taken, tickets.len() as u64);
 }
 
@@ -311,13 +318,19 @@ proptest! {
         let mut slots = Slots::new(rate, burst, Duration::ZERO);
         let mut arrivals: Vec<_> = arrivals.into_iter().map(Duration::from_millis).collect();
         arrivals.sort();
+
         let entered = live(&mut slots, &arrivals);
         within_the_rate(&entered, rate, burst);
+
         let last = entered.iter().map(|(at, _)| *at).max().unwrap_or_default();
         prop_assert!(last < Duration::MAX, "every minion entered");
         let needed = Duration::from_secs_f64(arrivals.len() as f64 / rate);
-        // Rounded to milliseconds, and with a moment for those whom a full queue sent away.
-        prop_assert!(last <= Duration::from_secs(5) + needed + FULL_WAIT * 3, "{last:?} for {needed:?} of work");
+        // Allow extra time for rounding to milliseconds, and for the retries of minions that found
+        // the queue full.
+        prop_assert!(
+            last <= Duration::from_secs(5) + needed + FULL_WAIT * 3,
+            "{last:?} for {needed:?} of work"
+        );
         prop_assert_eq!(slots.waiting(), 0);
     }
 }

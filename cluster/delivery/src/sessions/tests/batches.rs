@@ -1,4 +1,4 @@
-//! Batch jobs: no minion is offered one before its turn, at any master.
+//! Tests that no master offers a batch job to a minion before the minion has a slot.
 
 use super::jobs::{give_back, is_offer};
 use super::*;
@@ -7,14 +7,16 @@ use saltern_wire::job::{Progress, Recorded};
 
 #[tokio::test(start_paused = true)]
 async fn a_minion_hears_of_a_batch_when_its_turn_has_come() {
-    let scene = Scene::new(2).await;
-    let (mut first, _) = scene.join(0, "web-1").await;
-    let (mut second, _) = scene.join(1, "web-2").await;
+    let cluster = Scene::new(2).await;
+    let (mut first, _) = cluster.join(0, "web-1").await;
+    let (mut second, _) = cluster.join(1, "web-2").await;
     let batch = Some(Batch { size: "1".parse().expect("a size"), wait_ms: 0, failhard: false });
     let submit = Submit { batch, ..submission("*", Some(60_000)) };
     let request = RequestId::from_bytes([120; 16]);
     let jid =
-        scene.masters[1].jobs.submit(submit, "root", request).await.expect("a good job").0.jid;
+        cluster.masters[1].jobs.submit(submit, "root", request).await.expect("a good job").0.jid;
+
+    // With a batch size of one, only the first minion is offered the job.
     let offer = first.offered().await;
     assert!(
         (50_000..=60_000).contains(&offer.remaining_ms),
@@ -26,39 +28,41 @@ async fn a_minion_hears_of_a_batch_when_its_turn_has_come() {
         "neither at once nor by the sweep"
     );
 
-    // Who comes anew is offered what is open, but not what is held for it.
+    // A minion that reattaches is offered its open jobs, but not one for which it is still queued.
     drop(second);
-    let mut second = scene.attach(0, "web-2").await;
+    let mut second = cluster.attach(0, "web-2").await;
     second.granted().await;
     assert!(second.quiet(Duration::from_secs(5), is_offer).await, "nor when it attaches");
 
-    let state = scene.masters[0].consensus.replica();
-    let key_status: Vec<Progress> = state
+    let replica = cluster.masters[0].consensus.replica();
+    let statuses: Vec<Progress> = replica
         .tables()
         .progress(&jid)
         .expect("readable")
         .into_iter()
         .map(|(.., progress)| progress)
         .collect();
-    assert_eq!(key_status, [Progress::Waiting, Progress::Held]);
+    assert_eq!(statuses, [Progress::Waiting, Progress::Held]);
+
+    // The first minion's return frees the slot for the second minion.
     assert_eq!(give_back(&mut first, jid).await, Recorded::Committed);
 
     let peeked = second.offered().await.job.peek().expect("a job");
     assert_eq!(peeked.jid, jid);
     assert_eq!(give_back(&mut second, jid).await, Recorded::Committed);
-    assert!(state.tables().job(&jid).expect("readable").expect("held").done.is_some());
+    assert!(replica.tables().job(&jid).expect("readable").expect("held").done.is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slot_is_confirmed_only_to_the_minion_that_holds_it() {
-    let scene = Scene::new(2).await;
-    let (mut first, _) = scene.join(0, "web-1").await;
-    let (mut second, _) = scene.join(1, "web-2").await;
+    let cluster = Scene::new(2).await;
+    let (mut first, _) = cluster.join(0, "web-1").await;
+    let (mut second, _) = cluster.join(1, "web-2").await;
     let batch = Some(Batch { size: "1".parse().expect("a size"), wait_ms: 0, failhard: false });
     let submit = Submit { batch, ..submission("*", Some(60_000)) };
     let request = RequestId::from_bytes([121; 16]);
     let jid =
-        scene.masters[1].jobs.submit(submit, "root", request).await.expect("a good job").0.jid;
+        cluster.masters[1].jobs.submit(submit, "root", request).await.expect("a good job").0.jid;
     let job = first.offered().await.job;
     assert!(job.peek().expect("a job").batched);
 
@@ -68,7 +72,8 @@ async fn a_slot_is_confirmed_only_to_the_minion_that_holds_it() {
         Ok(Answer::Slot(SlotVerdict::Confirmed(job)))
     );
 
-    let progress = scene.masters[0].consensus.replica().tables().progress(&jid).expect("readable");
+    let progress =
+        cluster.masters[0].consensus.replica().tables().progress(&jid).expect("readable");
     let progress: Vec<Progress> = progress.into_iter().map(|(.., progress)| progress).collect();
     assert_eq!(progress, [Progress::Accepted, Progress::Held]);
 }

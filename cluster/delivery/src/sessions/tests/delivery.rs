@@ -1,5 +1,5 @@
-//! What is lost on the way is made good, and minions that are away get what is still theirs when
-//! they come back.
+//! Tests that jobs lost in transit are delivered again, and that offline minions get their open
+//! jobs when they reconnect.
 
 use super::jobs::{give_back, is_offer};
 use super::*;
@@ -13,30 +13,33 @@ const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-fn progress(scene: &Scene, jid: JobId, ordinal: Ordinal) -> Progress {
-    let record = scene.masters[0].consensus.replica().tables().progress_of(&jid, ordinal);
+/// Returns a minion's progress in the job `jid`. A minion without a record counts as waiting.
+fn progress(cluster: &Scene, jid: JobId, ordinal: Ordinal) -> Progress {
+    let record = cluster.masters[0].consensus.replica().tables().progress_of(&jid, ordinal);
     record.expect("readable").map_or(Progress::Waiting, |(progress, _)| progress)
 }
 
-/// The leader's tick, which ends what has run out.
-fn tick(scene: &Scene) {
-    scene.masters[0].consensus.apply(Command::Tick, None).applied.expect("a tick");
+/// Applies the leader's periodic tick, which expires jobs whose time to live has passed.
+fn tick(cluster: &Scene) {
+    cluster.masters[0].consensus.apply(Command::Tick, None).applied.expect("a tick");
 }
 
 #[tokio::test(start_paused = true)]
 async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_its_job_once() {
-    let scene = Scene::new(1).await;
+    let cluster = Scene::new(1).await;
     let mut minions = Vec::new();
     for number in 0..40 {
         let name = format!("web-{number}");
-        let (minion, grant) = scene.join(0, &name).await;
-        minions.push((minion, scene.subscribe(0, &name, &grant).await));
+        let (minion, grant) = cluster.join(0, &name).await;
+        minions.push((minion, cluster.subscribe(0, &name, &grant).await));
     }
 
+    // Let the subscriptions settle, then drop all fan-out frames. Every minion must still be
+    // offered the job through its session.
     tokio::time::sleep(Duration::from_secs(5)).await;
-    scene.masters[0].lossy.store(true, Ordering::Relaxed);
-    let jid = scene.submit(0, "*", 60_000).await;
-    let clock = scene.masters[0].consensus.clock();
+    cluster.masters[0].lossy.store(true, Ordering::Relaxed);
+    let jid = cluster.submit(0, "*", 60_000).await;
+    let clock = cluster.masters[0].consensus.clock();
     let submitted = clock.monotonic();
     for (minion, _) in &mut minions {
         assert_eq!(minion.offered().await.job.peek().expect("readable").jid, jid);
@@ -48,9 +51,11 @@ async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_
         assert_eq!(give_back(minion, jid).await, Recorded::Committed);
     }
 
-    let state = scene.masters[0].consensus.replica();
-    assert_eq!(state.tables().job(&jid).expect("readable").expect("held").answered.len(), 40);
-    scene.masters[0].lossy.store(false, Ordering::Relaxed);
+    let replica = cluster.masters[0].consensus.replica();
+    assert_eq!(replica.tables().job(&jid).expect("readable").expect("held").answered.len(), 40);
+
+    // With the fan-out restored, the answered job is neither offered nor published again.
+    cluster.masters[0].lossy.store(false, Ordering::Relaxed);
     let (minion, subscriber) = &mut minions[7];
     assert!(
         minion.quiet(Duration::from_secs(15), is_offer).await,
@@ -63,82 +68,89 @@ async fn frames_that_are_lost_are_made_good_within_seconds_and_each_minion_gets_
 
 #[tokio::test(start_paused = true)]
 async fn who_was_off_for_an_hour_gets_its_queued_job_once_whichever_master_it_comes_back_to() {
-    let scene = Scene::new(2).await;
-    let (away, _) = scene.join(0, "away").await;
-    drop(away);
-    let jid = scene.submit(0, "*", DAY_MS).await;
+    let cluster = Scene::new(2).await;
+    let (offline, _) = cluster.join(0, "away").await;
+    drop(offline);
+    let jid = cluster.submit(0, "*", DAY_MS).await;
     tokio::time::sleep(HOUR).await;
-    tick(&scene);
-    assert_eq!(progress(&scene, jid, Ordinal(1)), Progress::Waiting);
+    tick(&cluster);
+    assert_eq!(progress(&cluster, jid, Ordinal(1)), Progress::Waiting);
 
-    let (mut back, _) = scene.join(1, "away").await;
-    let offer = back.offered().await;
+    // The minion reconnects to the other master and is offered the job for the remaining time.
+    let (mut reconnected, _) = cluster.join(1, "away").await;
+    let offer = reconnected.offered().await;
     assert_eq!(offer.job.peek().expect("readable").jid, jid);
 
     let spent = Duration::from_millis(DAY_MS - offer.remaining_ms);
     assert!(spent >= HOUR && spent < HOUR + MINUTE, "{spent:?} of its day are over");
-    back.call(Call::Accept(vec![jid])).await.1.expect("accepted");
-    assert!(back.quiet(Duration::from_secs(15), is_offer).await, "it has it");
+    reconnected.call(Call::Accept(vec![jid])).await.1.expect("accepted");
+    assert!(reconnected.quiet(Duration::from_secs(15), is_offer).await, "it has it");
 
-    // It moves before it has answered, and is not offered what it has.
-    let (mut moved, _) = scene.join(0, "away").await;
+    // The minion moves to the first master before it returns. The accepted job is not offered
+    // again.
+    let (mut moved, _) = cluster.join(0, "away").await;
     assert!(moved.quiet(Duration::from_secs(15), is_offer).await, "no master offers it again");
     assert_eq!(give_back(&mut moved, jid).await, Recorded::Committed);
-    assert_eq!(progress(&scene, jid, Ordinal(1)), Progress::Returned);
+    assert_eq!(progress(&cluster, jid, Ordinal(1)), Progress::Returned);
     assert!(moved.quiet(Duration::from_secs(15), is_offer).await, "it has answered");
 }
 
 #[tokio::test(start_paused = true)]
 async fn who_comes_after_the_time_to_live_has_let_the_job_expire_and_who_was_deleted_gets_nothing()
 {
-    let scene = Scene::new(1).await;
+    let cluster = Scene::new(1).await;
     for name in ["gone", "late"] {
-        drop(scene.join(0, name).await);
+        drop(cluster.join(0, name).await);
     }
 
-    let short = scene.submit(0, "*", 10 * 60_000).await;
-    let long = scene.submit(0, "gone", DAY_MS).await;
+    // Queue two jobs while both minions are offline, then delete the key of "gone".
+    let short_job = cluster.submit(0, "*", 10 * 60_000).await;
+    let long_job = cluster.submit(0, "gone", DAY_MS).await;
     tokio::time::sleep(MINUTE).await;
-    let consensus = &scene.masters[0].consensus;
+    let consensus = &cluster.masters[0].consensus;
     let delete = |keys| KeyCommand::Delete { keys, by: "root".into() };
     consensus.decide(delete, &id("gone"), &key_of("gone")).expect("it is there");
-    let numbers = |name: &str| scene.masters[0].consensus.replica().tables().ordinal_of(&id(name));
-    assert_eq!(numbers("gone"), None);
+    let ordinal_of =
+        |name: &str| cluster.masters[0].consensus.replica().tables().ordinal_of(&id(name));
+    assert_eq!(ordinal_of("gone"), None);
 
+    // After an hour the short job has expired for "late". Both jobs list "gone" as unreachable.
     tokio::time::sleep(HOUR).await;
-    tick(&scene);
-    let late = numbers("late").expect("accepted");
+    tick(&cluster);
+    let late = ordinal_of("late").expect("accepted");
+    // The two minions have the ordinals 1 and 2.
     let gone = Ordinal(3 - late.0);
-    assert_eq!(progress(&scene, short, late), Progress::Expired);
-    assert_eq!((progress(&scene, short, gone), progress(&scene, long, gone)), {
+    assert_eq!(progress(&cluster, short_job, late), Progress::Expired);
+    assert_eq!((progress(&cluster, short_job, gone), progress(&cluster, long_job, gone)), {
         (Progress::Unreachable, Progress::Unreachable)
     });
 
-    let (mut late, _) = scene.join(0, "late").await;
+    let (mut late, _) = cluster.join(0, "late").await;
     assert!(late.quiet(Duration::from_secs(15), is_offer).await, "its time is over");
 
-    // The same machine under the same key, accepted anew: a new minion, which no job targets.
-    let (mut again, _) = scene.join(0, "gone").await;
+    // When the same key is accepted again, it counts as a new minion, which the old jobs do not
+    // target.
+    let (mut reaccepted, _) = cluster.join(0, "gone").await;
     assert!(
-        again.quiet(Duration::from_secs(15), is_offer).await,
+        reaccepted.quiet(Duration::from_secs(15), is_offer).await,
         "the job was for the one that was deleted"
     );
 
-    let next = scene.submit(0, "gone", 60_000).await;
-    assert_eq!(again.offered().await.job.peek().expect("readable").jid, next);
+    let next = cluster.submit(0, "gone", 60_000).await;
+    assert_eq!(reaccepted.offered().await.job.peek().expect("readable").jid, next);
 }
 
 #[tokio::test(start_paused = true)]
 async fn who_has_a_long_queue_gets_all_of_it_in_order() {
     const JOBS: usize = 200;
-    let scene = Scene::new(1).await;
-    drop(scene.join(0, "away").await);
+    let cluster = Scene::new(1).await;
+    drop(cluster.join(0, "away").await);
     let mut jids = Vec::new();
     for _ in 0..JOBS {
-        jids.push(scene.submit(0, "away", DAY_MS).await);
+        jids.push(cluster.submit(0, "away", DAY_MS).await);
     }
 
-    let (mut back, _) = scene.join(0, "away").await;
+    let (mut back, _) = cluster.join(0, "away").await;
     for jid in &jids {
         assert_eq!(back.offered().await.job.peek().expect("readable").jid, *jid);
     }
@@ -150,63 +162,66 @@ async fn who_has_a_long_queue_gets_all_of_it_in_order() {
 #[tokio::test(start_paused = true)]
 async fn full_outboxes_are_drained_in_turn_and_only_while_a_majority_is_there() {
     const MIB: u64 = 1024 * 1024;
-    let scene = Scene::new(1).await;
+    let cluster = Scene::new(1).await;
     let mut minions = Vec::new();
     for number in 0..40 {
-        minions.push(scene.join(0, &format!("web-{number}")).await.0);
+        minions.push(cluster.join(0, &format!("web-{number}")).await.0);
     }
 
+    // All 40 minions request credit, but there is only enough for 32 of them.
     let wait = Duration::from_millis(100);
     for minion in &mut minions {
         minion.tell(ToMaster::Want { bytes: 20 * MIB }).await;
     }
 
-    let mut given = 0;
+    let mut granted = 0;
     let mut waiting = Vec::new();
-    for (place, minion) in minions.iter_mut().enumerate() {
+    for (index, minion) in minions.iter_mut().enumerate() {
         match minion.credit(wait).await {
-            Some(bytes) => given += bytes,
-            None => waiting.push(place),
+            Some(bytes) => granted += bytes,
+            None => waiting.push(index),
         }
     }
 
-    assert_eq!((given, waiting.len()), (32 * MIB, 8), "half of the inbox, a mebibyte each");
-    assert_eq!(scene.masters[0].sessions.credit().figures(), (32 * MIB, 8));
+    assert_eq!((granted, waiting.len()), (32 * MIB, 8), "half of the inbox, a mebibyte each");
+    assert_eq!(cluster.masters[0].sessions.credit().figures(), (32 * MIB, 8));
 
-    // One of those who were given something goes away: its share is another one's.
+    // A minion that holds credit disconnects, and its credit goes to the first waiting minion. The
+    // removal shifts all indices down by one.
     drop(minions.remove(0));
     let mut next = None;
-    for place in &waiting {
-        next = next.or(minions[place - 1].credit(wait).await.map(|_| *place));
+    for index in &waiting {
+        next = next.or(minions[index - 1].credit(wait).await.map(|_| *index));
     }
 
     assert_eq!(next, Some(waiting[0]), "the first that waits");
 
-    // Unused credit would go to the others, if anything could be committed.
-    scene.masters[0].consensus.set_quorum(false, Duration::from_secs(1));
+    // Unused credit expires, but without a quorum it is not granted to the waiting minions.
+    cluster.masters[0].consensus.set_quorum(false, Duration::from_secs(1));
 
-    for place in &waiting[1..] {
+    for index in &waiting[1..] {
         assert_eq!(
-            minions[place - 1].credit(Duration::from_secs(1)).await,
+            minions[index - 1].credit(Duration::from_secs(1)).await,
             None,
             "there is no majority"
         );
     }
 
-    scene.masters[0].consensus.set_quorum(true, Duration::ZERO);
-    for place in &waiting[1..] {
-        assert_eq!(minions[place - 1].credit(Duration::from_secs(1)).await, Some(MIB));
+    cluster.masters[0].consensus.set_quorum(true, Duration::ZERO);
+    for index in &waiting[1..] {
+        assert_eq!(minions[index - 1].credit(Duration::from_secs(1)).await, Some(MIB));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn who_sends_what_it_was_given_gets_more_when_it_is_committed() {
-    let scene = Scene::new(1).await;
-    scene.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
-    let mut minion = scene.attach(0, "web-1").await;
+    let cluster = Scene::new(1).await;
+    cluster.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
+    let mut minion = cluster.attach(0, "web-1").await;
     assert_eq!(minion.credit(MINUTE).await, Some(0), "this master gives credit");
 
-    let jid = scene.submit(0, "*", 60_000).await;
+    // Request credit for a return that exceeds the session's window, and send that return.
+    let jid = cluster.submit(0, "*", 60_000).await;
     let value = saltern_wire::Value::String("x".repeat(600_000));
     let kind = saltern_wire::job::OutcomeKind::Finished;
     let outcome =
@@ -220,11 +235,12 @@ async fn who_sends_what_it_was_given_gets_more_when_it_is_committed() {
     };
 
     assert_eq!(verdicts.last(), Some(&Recorded::Committed));
-    let figures = || scene.masters[0].sessions.credit().figures();
-    assert!(figures().0 < 1_000, "what is answered is free again: {:?}", figures());
+    let usage = || cluster.masters[0].sessions.credit().figures();
+    assert!(usage().0 < 1_000, "what is answered is free again: {:?}", usage());
 
+    // Unused credit is freed when the minion disconnects.
     minion.tell(ToMaster::Want { bytes: 5 }).await;
     assert_eq!(minion.credit(MINUTE).await, Some(5));
     drop(minion);
-    eventually("everything is free again", || figures() == (0, 0)).await;
+    eventually("everything is free again", || usage() == (0, 0)).await;
 }

@@ -1,5 +1,5 @@
-//! Minions and strangers that ask too much, or for what is not theirs: refused, counted and named,
-//! and no other minion suffers.
+//! Tests with minions and unknown peers that exceed limits or act for other minions. The master
+//! must refuse, count and name them, and other minions must be unaffected.
 
 use super::*;
 use saltern_consensus::admission::rejections::Reason;
@@ -8,7 +8,7 @@ use saltern_wire::job::{Outcome, OutcomeKind, Recorded, ReturnPart};
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::{Ordinal, Value};
 
-/// Keys that were shown to the truth so far.
+/// Returns the number of key submissions that `master` has proposed so far.
 fn submitted(master: &Master) -> usize {
     let submits = |command: &Command| matches!(command, Command::Key(KeyCommand::Submit { .. }));
     master.consensus.asked().iter().filter(|command| submits(command)).count()
@@ -16,20 +16,23 @@ fn submitted(master: &Master) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn strangers_beyond_the_cap_cost_no_entry_and_accepted_minions_notice_nothing() {
-    let scene = Scene::with(1, Settings { pending_keys_max: 3, ..Settings::default() }).await;
-    let (mut works, _) = scene.join(0, "works").await;
-    let master = &scene.masters[0];
+    let cluster = Scene::with(1, Settings { pending_keys_max: 3, ..Settings::default() }).await;
+    let (mut accepted, _) = cluster.join(0, "works").await;
+    let master = &cluster.masters[0];
     let mut notices = master.rejections.subscribe();
-    let mut waiting = Vec::new();
+
+    // Reach the limit of three pending keys.
+    let mut pending = Vec::new();
     for number in 0..3 {
-        let mut minion = scene.attach(0, &format!("stranger-{number}")).await;
+        let mut minion = cluster.attach(0, &format!("stranger-{number}")).await;
         assert_eq!(minion.key_status().await, KeyStatus::Pending);
-        waiting.push(minion);
+        pending.push(minion);
     }
 
+    // All further unknown minions are turned away.
     let before = submitted(master);
     for number in 3..20 {
-        let mut minion = scene.attach(0, &format!("stranger-{number}")).await;
+        let mut minion = cluster.attach(0, &format!("stranger-{number}")).await;
         let reason = minion.dismissed().await;
         assert!(reason.contains("3 keys are pending"), "{reason}");
     }
@@ -41,36 +44,39 @@ async fn strangers_beyond_the_cap_cost_no_entry_and_accepted_minions_notice_noth
         (notice.tag.as_str(), notice.data["kind"].as_str()),
         ("saltern/notice/pending_keys", Some("pending_keys"))
     );
-    assert!(works.ping().await);
+    assert!(accepted.ping().await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn impersonators_without_number_cost_a_bounded_number_of_entries() {
-    let scene = Scene::new(1).await;
-    scene.join(0, "web-1").await;
-    let before = submitted(&scene.masters[0]);
+    let cluster = Scene::new(1).await;
+    cluster.join(0, "web-1").await;
+    let before = submitted(&cluster.masters[0]);
 
     for number in 0..30_u8 {
-        let liar = Identity::from_seed([200 - number; 32]);
-        let mut minion = Minion::attach(&scene.network, 0, "web-1", liar, 1).await;
+        let forged_key = Identity::from_seed([200 - number; 32]);
+        let mut minion = Minion::attach(&cluster.network, 0, "web-1", forged_key, 1).await;
         let reason = minion.dismissed().await;
         assert!(reason.contains("belongs to another key"), "{reason}");
     }
 
-    assert_eq!(submitted(&scene.masters[0]) - before, saltern_wire::limits::DENIED_KEYS_PER_ID_MAX);
-    assert!(scene.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")).is_some());
+    assert_eq!(
+        submitted(&cluster.masters[0]) - before,
+        saltern_wire::limits::DENIED_KEYS_PER_ID_MAX
+    );
+    assert!(cluster.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")).is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_minion_that_attaches_without_end_is_sent_away_and_named() {
-    let scene = Scene::new(1).await;
-    scene.join(0, "fast").await;
-    let master = &scene.masters[0];
+    let cluster = Scene::new(1).await;
+    cluster.join(0, "fast").await;
+    let master = &cluster.masters[0];
     let mut notices = master.rejections.subscribe();
 
     let mut refused = 0;
     for _ in 0..60 {
-        let mut minion = scene.attach(0, "fast").await;
+        let mut minion = cluster.attach(0, "fast").await;
         let first = minion.next().await.expect("a first word");
         refused += u64::from(
             matches!(first, ToMinion::Bye { reason, .. } if reason.contains("too often")),
@@ -81,15 +87,15 @@ async fn a_minion_that_attaches_without_end_is_sent_away_and_named() {
     assert_eq!(master.rejections.refused(Reason::AttachRate), refused);
     assert_eq!(notices.try_recv().expect("told").data["who"], "fast");
 
-    let (mut other, _) = scene.join(0, "other").await;
+    let (mut other, _) = cluster.join(0, "other").await;
     assert!(other.ping().await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn mine_reports_have_a_rate_of_their_own() {
-    let scene = Scene::new(1).await;
-    let (mut loud, _) = scene.join(0, "loud").await;
-    let (mut calm, _) = scene.join(0, "calm").await;
+    let cluster = Scene::new(1).await;
+    let (mut loud, _) = cluster.join(0, "loud").await;
+    let (mut calm, _) = cluster.join(0, "calm").await;
     let report = |counter: u64| MineReport {
         function: "f".into(),
         value: Some(Value::from(counter)),
@@ -107,18 +113,18 @@ async fn mine_reports_have_a_rate_of_their_own() {
     }
 
     assert!(busy >= 20, "{busy}");
-    assert_eq!(scene.masters[0].rejections.refused(Reason::MineRate), busy);
+    assert_eq!(cluster.masters[0].rejections.refused(Reason::MineRate), busy);
     assert_eq!(calm.call(Call::MineReport(vec![report(1)])).await.1, Ok(Answer::Done));
 }
 
-/// No message says whose it is: a minion that answers for another one answers for itself, and is
-/// not asked.
+/// A return carries no minion id, because the session identifies the sender. A forged return
+/// therefore counts as the forger's own, and is refused because the job does not target the forger.
 #[tokio::test(start_paused = true)]
 async fn a_return_under_anothers_name_is_not_recorded() {
-    let scene = Scene::new(1).await;
-    let (_victim, _) = scene.join(0, "victim").await;
-    let (mut liar, _) = scene.join(0, "liar").await;
-    let jid = scene.submit(0, "victim", 60_000).await;
+    let cluster = Scene::new(1).await;
+    let (_victim, _) = cluster.join(0, "victim").await;
+    let (mut liar, _) = cluster.join(0, "liar").await;
+    let jid = cluster.submit(0, "victim", 60_000).await;
     let value = Value::String("forged".into());
     let outcome =
         Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value, duration_ms: 1 };
@@ -126,18 +132,21 @@ async fn a_return_under_anothers_name_is_not_recorded() {
     let (_, recorded) = liar.call(Call::Return(parts)).await;
     assert_eq!(recorded, Ok(Answer::Recorded(vec![Recorded::Untargeted])));
 
-    let state = scene.masters[0].consensus.replica();
-    assert!(state.tables().returns(&jid).expect("readable").is_empty());
-    let victim: Ordinal = state.tables().ordinal_of(&id("victim")).expect("accepted");
-    assert!(state.tables().job(&jid).expect("readable").expect("held").expected.contains(victim.0));
+    let replica = cluster.masters[0].consensus.replica();
+    assert!(replica.tables().returns(&jid).expect("readable").is_empty());
+    let victim: Ordinal = replica.tables().ordinal_of(&id("victim")).expect("accepted");
+    assert!(
+        replica.tables().job(&jid).expect("readable").expect("held").expected.contains(victim.0)
+    );
 }
 
-/// A call whose deadline has passed is refused, because nothing was written.
+/// A call whose deadline has already passed gets a definite refusal instead of an unknown outcome,
+/// because nothing was written.
 #[tokio::test(start_paused = true)]
 async fn a_call_without_time_is_refused_and_not_unknown() {
-    let scene = Scene::new(1).await;
-    let (mut minion, _) = scene.join(0, "web-1").await;
-    let jid = scene.submit(0, "web-1", 60_000).await;
+    let cluster = Scene::new(1).await;
+    let (mut minion, _) = cluster.join(0, "web-1").await;
+    let jid = cluster.submit(0, "web-1", 60_000).await;
     minion.sequence += 1;
     let sequence = minion.sequence;
     let call = ToMaster::Call { sequence, deadline_ms: 0, call: Call::Accept(vec![jid]) };
@@ -153,10 +162,12 @@ async fn a_call_without_time_is_refused_and_not_unknown() {
         .await;
     assert!(matches!(answer, Err(CallError::Busy { .. })), "{answer:?}");
 
-    let held = scene.masters[0].consensus.replica();
-    assert!(held.tables().job(&jid).expect("readable").expect("held").accepted.is_empty());
+    let replica = cluster.masters[0].consensus.replica();
+    assert!(replica.tables().job(&jid).expect("readable").expect("held").accepted.is_empty());
     assert_eq!(
-        scene.masters[0].rejections.expired(saltern_consensus::admission::rejections::Queue::Inbox),
+        cluster.masters[0]
+            .rejections
+            .expired(saltern_consensus::admission::rejections::Queue::Inbox),
         1
     );
 }

@@ -1,5 +1,5 @@
-//! Jobs: taken at one master, published by all, offered until they are accepted, returned through
-//! any.
+//! Tests of a job's life cycle. One master takes the job, all masters publish it and offer it until
+//! it is accepted, and a minion may return through any master.
 
 use super::*;
 use futures::StreamExt;
@@ -18,6 +18,7 @@ fn outcome() -> Outcome {
     }
 }
 
+/// Sends a successful return for `jid` from `minion`, and returns how the master recorded it.
 pub(super) async fn give_back(minion: &mut Minion, jid: JobId) -> Recorded {
     let parts = ReturnPart::split(jid, &outcome()).expect("small");
     let (_, result) = minion.call(Call::Return(parts)).await;
@@ -31,15 +32,17 @@ pub(super) fn is_offer(message: &ToMinion) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
-    let scene = Scene::new(3).await;
+    let cluster = Scene::new(3).await;
     let mut minions = Vec::new();
-    for place in 0..3 {
-        minions.push(scene.join(place, &format!("web-{place}")).await.0);
+    for master_index in 0..3 {
+        minions.push(cluster.join(master_index, &format!("web-{master_index}")).await.0);
     }
 
-    let jid = scene.submit(1, "web-*", 60_000).await;
-    let following = scene.masters[2].watch.job(jid).expect("readable").expect("open");
+    // Submit the job at the second master and watch it at the third.
+    let jid = cluster.submit(1, "web-*", 60_000).await;
+    let stream = cluster.masters[2].watch.job(jid).expect("readable").expect("open");
 
+    // Each minion receives the signed job, accepts it and returns twice. The repeat is a duplicate.
     for minion in &mut minions {
         let offer = minion.offered().await;
         let job = offer
@@ -60,7 +63,8 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
         assert_eq!(give_back(minion, jid).await, Recorded::Duplicate);
     }
 
-    let events: Vec<JobEvent> = following.collect().await;
+    // The watcher sees each return once, with the master that recorded it.
+    let events: Vec<JobEvent> = stream.collect().await;
     let names: Vec<String> = events
         .iter()
         .map(|event| match event {
@@ -72,13 +76,14 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
         .collect();
     assert_eq!(names, ["web-0 by m1", "web-1 by m2", "web-2 by m3", "done"]);
 
-    let late: Vec<JobEvent> =
-        scene.masters[0].watch.job(jid).expect("readable").expect("held").collect().await;
-    assert_eq!(late.len(), 4, "who comes late hears the same");
+    // A watcher that starts after the job has finished gets a replay.
+    let replayed: Vec<JobEvent> =
+        cluster.masters[0].watch.job(jid).expect("readable").expect("held").collect().await;
+    assert_eq!(replayed.len(), 4, "who comes late hears the same");
 
     let view = crate::watch::job_view(
-        scene.masters[0].consensus.replica().tables(),
-        &scene.masters[0].presence,
+        cluster.masters[0].consensus.replica().tables(),
+        &cluster.masters[0].presence,
         jid,
         &crate::watch::Returns::All(1 << 20),
     );
@@ -93,54 +98,56 @@ async fn a_job_reaches_the_minions_of_every_master_and_its_watchers_hear_all() {
 
 #[tokio::test(start_paused = true)]
 async fn an_offer_is_repeated_until_it_is_accepted() {
-    let scene = Scene::new(1).await;
-    let (mut minion, _) = scene.join(0, "web-1").await;
-    let jid = scene.submit(0, "*", 60_000).await;
+    let cluster = Scene::new(1).await;
+    let (mut minion, _) = cluster.join(0, "web-1").await;
+    let jid = cluster.submit(0, "*", 60_000).await;
     for _ in 0..3 {
         assert_eq!(minion.offered().await.job.peek().expect("readable").jid, jid);
     }
 
     minion.call(Call::Accept(vec![jid])).await.1.expect("accepted");
     assert!(minion.quiet(Duration::from_secs(10), is_offer).await, "it has it on its disk");
-    let record = scene.masters[0].consensus.replica().tables().progress_of(&jid, Ordinal(1));
+    let record = cluster.masters[0].consensus.replica().tables().progress_of(&jid, Ordinal(1));
     assert_eq!(record.expect("readable").map(|(progress, _)| progress), Some(Progress::Accepted));
 }
 
 #[tokio::test(start_paused = true)]
 async fn who_comes_back_in_time_gets_its_job_and_who_comes_late_does_not() {
-    let scene = Scene::new(2).await;
+    let cluster = Scene::new(2).await;
     for name in ["early", "late"] {
-        scene.masters[0].consensus.enrol(&id(name), &key_of(name));
+        cluster.masters[0].consensus.enrol(&id(name), &key_of(name));
     }
 
-    let jid = scene.submit(0, "*", 30_000).await;
+    let jid = cluster.submit(0, "*", 30_000).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
-    let (mut early, _) = scene.join(1, "early").await;
+    let (mut early, _) = cluster.join(1, "early").await;
     let offer = early.offered().await;
     assert_eq!(offer.job.peek().expect("readable").jid, jid);
     assert!(offer.remaining_ms <= 20_000, "{} ms are left of 30 s", offer.remaining_ms);
 
     early.call(Call::Accept(vec![jid])).await.1.expect("accepted");
     tokio::time::sleep(Duration::from_secs(20)).await;
-    let (mut late, _) = scene.join(0, "late").await;
+    let (mut late, _) = cluster.join(0, "late").await;
     assert!(late.quiet(Duration::from_secs(10), is_offer).await, "its time is over");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_reinstalled_minion_is_not_offered_what_its_predecessor_may_have_run() {
-    let scene = Scene::new(1).await;
-    let (mut first, _) = scene.join(0, "web-1").await;
-    let jid = scene.submit(0, "*", 60_000).await;
+    let cluster = Scene::new(1).await;
+    let (mut first, _) = cluster.join(0, "web-1").await;
+    let jid = cluster.submit(0, "*", 60_000).await;
     first.offered().await;
     drop(first);
-    let mut second = Minion::attach(&scene.network, 0, "web-1", key_of("web-1"), 2).await;
+
+    // The minion comes back with the same key but a new incarnation, as after a reinstallation.
+    let mut second = Minion::attach(&cluster.network, 0, "web-1", key_of("web-1"), 2).await;
     second.granted().await;
     assert!(
         second.quiet(Duration::from_secs(10), is_offer).await,
         "its predecessor may have run it"
     );
 
-    let master = &scene.masters[0];
+    let master = &cluster.masters[0];
     let view = crate::watch::job_view(
         master.consensus.replica().tables(),
         &master.presence,
@@ -150,26 +157,27 @@ async fn a_reinstalled_minion_is_not_offered_what_its_predecessor_may_have_run()
     .expect("readable");
     assert_eq!(view.expect("held").missing[0].reason, "reinstalled: unknown whether it ran");
 
-    let next = scene.submit(0, "*", 60_000).await;
+    let next = cluster.submit(0, "*", 60_000).await;
     assert_eq!(second.offered().await.job.peek().expect("readable").jid, next);
     assert_ne!(jid, next);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_wide_job_goes_over_the_fanout_and_keepalives_tell_of_it() {
-    let scene = Scene::new(1).await;
+    let cluster = Scene::new(1).await;
     let mut minions = Vec::new();
     for number in 0..20 {
         let name = format!("web-{number}");
-        let (minion, grant) = scene.join(0, &name).await;
-        let subscriber = scene.subscribe(0, &name, &grant).await;
+        let (minion, grant) = cluster.join(0, &name).await;
+        let subscriber = cluster.subscribe(0, &name, &grant).await;
         minions.push((minion, subscriber));
     }
 
-    // Long enough that all of them count as subscribed; they ping, or they would be taken for gone.
+    // Wait until the master counts all minions as subscribed. A much longer wait would require
+    // pings to keep the sessions open.
     tokio::time::sleep(Duration::from_secs(5)).await;
 
-    let jid = scene.submit(0, "*", 60_000).await;
+    let jid = cluster.submit(0, "*", 60_000).await;
     for (_, subscriber) in &mut minions {
         let job = loop {
             match subscriber.recv().await.expect("subscribed") {
@@ -184,6 +192,7 @@ async fn a_wide_job_goes_over_the_fanout_and_keepalives_tell_of_it() {
         assert_eq!(subscriber.refused().total(), 0);
     }
 
+    // The job is not also offered through the session, and the next keepalive names it.
     let (minion, subscriber) = &mut minions[0];
     assert!(minion.quiet(Duration::from_millis(500), is_offer).await, "one frame was enough");
     let newest = loop {
@@ -196,55 +205,59 @@ async fn a_wide_job_goes_over_the_fanout_and_keepalives_tell_of_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused() {
-    let scene = Scene::new(2).await;
+    let cluster = Scene::new(2).await;
     let request = RequestId::from_bytes([200; 16]);
-    let none = scene.masters[0]
+    let error = cluster.masters[0]
         .jobs
         .submit(submission("*", None), "root", request)
         .await
         .expect_err("no minions yet");
     assert_eq!(
-        (none.code, none.message.as_str()),
+        (error.code, error.message.as_str()),
         (saltern_wire::api::ApiErrorCode::NoMatch, crate::submit::NO_MATCH)
     );
 
-    scene.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
-    let first = scene.masters[0]
+    // With a matching minion, the same request succeeds.
+    cluster.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
+    let first = cluster.masters[0]
         .jobs
         .submit(submission("*", None), "root", request)
         .await
         .expect("one is there");
     assert_eq!(first.0.targeted, [id("web-1")]);
 
-    scene.masters[0].consensus.enrol(&id("web-2"), &key_of("web-2"));
-    let again = scene.masters[1]
+    // A retry at another master returns the first job, although the target now matches two minions.
+    cluster.masters[0].consensus.enrol(&id("web-2"), &key_of("web-2"));
+    let retried = cluster.masters[1]
         .jobs
         .submit(submission("*", None), "root", request)
         .await
         .expect("a retry");
-    assert_eq!(again.0, first.0, "at another master, with another fleet");
+    assert_eq!(retried.0, first.0, "at another master, with another fleet");
 
-    let other = RequestId::from_bytes([201; 16]);
-    let second = scene.masters[1]
+    // A new request id opens a second job.
+    let other_request = RequestId::from_bytes([201; 16]);
+    let second = cluster.masters[1]
         .jobs
-        .submit(submission("*", None), "root", other)
+        .submit(submission("*", None), "root", other_request)
         .await
         .expect("a new one");
     assert!(second.0.jid != first.0.jid && second.0.targeted.len() == 2);
-    assert_eq!(scene.masters[0].consensus.replica().tables().open_jobs().len(), 2);
+    assert_eq!(cluster.masters[0].consensus.replica().tables().open_jobs().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn mine_values_reported_here_are_read_there() {
-    let scene = Scene::new(2).await;
-    let (mut giver, _) = scene.join(0, "db-1").await;
-    let (mut reader, _) = scene.join(1, "web-1").await;
+    let cluster = Scene::new(2).await;
+    let (mut reporter, _) = cluster.join(0, "db-1").await;
+    let (mut reader, _) = cluster.join(1, "web-1").await;
     let report = saltern_wire::mine::MineReport {
         function: "network.ip_addrs".into(),
         value: Some("10.0.0.1".into()),
         stamp: saltern_wire::mine::MineStamp { incarnation: 1, counter: 1 },
     };
-    giver.call(Call::MineReport(vec![report])).await.1.expect("reported");
+    reporter.call(Call::MineReport(vec![report])).await.1.expect("reported");
+
     let get = |glob: &str| Call::MineGet {
         target: Target::glob(glob),
         function: "network.ip_addrs".into(),

@@ -1,4 +1,5 @@
-//! Keys: shown at one master, decided at another, effective at once everywhere.
+//! Tests that a key submitted at one master can be decided at another, and that the decision takes
+//! effect everywhere at once.
 
 use super::*;
 use saltern_store::command::{Command, KeyCommand, MinionCommand};
@@ -19,12 +20,13 @@ fn delete(keys: Vec<(MinionId, saltern_wire::crypto::Fingerprint)>) -> KeyComman
 
 #[tokio::test(start_paused = true)]
 async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
-    let scene = Scene::new(2).await;
-    let mut minion = scene.attach(0, "web-1").await;
+    let cluster = Scene::new(2).await;
+    let mut minion = cluster.attach(0, "web-1").await;
     assert_eq!(minion.key_status().await, KeyStatus::Pending);
 
+    // The other master sees the pending key. The minion may ping, but may not make calls.
     let record =
-        scene.masters[1].consensus.replica().tables().key(&id("web-1")).expect("submitted");
+        cluster.masters[1].consensus.replica().tables().key(&id("web-1")).expect("submitted");
     assert_eq!(
         (record.state, record.public_key),
         (KeyState::Pending, key_of("web-1").public_key())
@@ -34,15 +36,17 @@ async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
         minion.call(Call::Facts(saltern_wire::Map::new())).await.1,
         Err(CallError::NotAccepted)
     );
-    assert_eq!(scene.presence_of("web-1")[0].1, None, "who waits is not shown");
+    assert_eq!(cluster.presence_of("web-1")[0].1, None, "who waits is not shown");
 
-    scene.masters[1].consensus.decide(accept, &id("web-1"), &key_of("web-1")).expect("accepted");
+    // After acceptance at the other master, the minion gets its status, the master list and a
+    // grant.
+    cluster.masters[1].consensus.decide(accept, &id("web-1"), &key_of("web-1")).expect("accepted");
     let KeyStatus::Accepted { ordinal } = minion.key_status().await else {
         panic!("it is accepted")
     };
 
     assert_eq!(
-        scene.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")),
+        cluster.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")),
         Some(ordinal)
     );
     let Some(ToMinion::MasterList(master_list)) = minion.next().await else {
@@ -53,58 +57,60 @@ async fn a_stranger_waits_and_hears_of_its_acceptance_at_another_master() {
     let grant = minion.granted().await;
     assert_eq!(grant.address, Address::new("m1", 4505));
 
-    scene.subscribe(0, "web-1", &grant).await;
-    let here = (Presentness::Connected, Some(MasterId(1)));
-    eventually("both masters know where it is", || scene.presence_of("web-1") == [here, here])
+    cluster.subscribe(0, "web-1", &grant).await;
+    let at_m1 = (Presentness::Connected, Some(MasterId(1)));
+    eventually("both masters know where it is", || cluster.presence_of("web-1") == [at_m1, at_m1])
         .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_deleted_minion_is_out_at_once_and_the_others_get_a_new_key() {
-    let scene = Scene::new(2).await;
-    let (mut gone, grant) = scene.join(0, "gone").await;
-    let (mut stays, _) = scene.join(0, "stays").await;
-    let (mut other, first) = scene.join(1, "other").await;
+    let cluster = Scene::new(2).await;
+    let (mut deleted, grant) = cluster.join(0, "gone").await;
+    let (mut remaining, _) = cluster.join(0, "stays").await;
+    let (mut other, other_grant) = cluster.join(1, "other").await;
 
-    // Deleted at the other master, while it is subscribed at this one.
-    let mut subscribed = scene.subscribe(0, "gone", &grant).await;
-    scene.masters[1].consensus.decide(delete, &id("gone"), &key_of("gone")).expect("deleted");
+    // Delete the key at the second master while the minion is subscribed at the first.
+    let mut subscribed = cluster.subscribe(0, "gone", &grant).await;
+    cluster.masters[1].consensus.decide(delete, &id("gone"), &key_of("gone")).expect("deleted");
 
-    // Nothing but its last words: above all not the key that follows.
-    assert_eq!(gone.next().await, Some(ToMinion::KeyStatus(KeyStatus::Deleted)));
+    // The deleted minion gets only the closing messages, and in particular not the new fan-out key.
+    assert_eq!(deleted.next().await, Some(ToMinion::KeyStatus(KeyStatus::Deleted)));
     assert!(
-        matches!(gone.next().await, Some(ToMinion::Bye { reason, .. }) if reason.contains("deleted"))
+        matches!(deleted.next().await, Some(ToMinion::Bye { reason, .. }) if reason.contains("deleted"))
     );
-    assert_eq!(gone.next().await, None);
+    assert_eq!(deleted.next().await, None);
 
     let rekey = |message| if let ToMinion::Rekey(key) = message { Some(key) } else { None };
-    let key = stays.until(rekey).await;
+    let key = remaining.until(rekey).await;
     assert!(key.epoch > grant.key.epoch && key.key != grant.key.key);
-    assert!(other.until(rekey).await.epoch > first.key.epoch, "at every master");
+    assert!(other.until(rekey).await.epoch > other_grant.key.epoch, "at every master");
 
-    // Its subscription is cut: it ends, instead of bringing keepalives for ever.
-    let cut = async { while subscribed.recv().await.is_ok() {} };
-    tokio::time::timeout(Duration::from_secs(60), cut).await.expect("the fan-out is closed to it");
+    // The deleted minion's subscription ends, instead of delivering keepalives forever.
+    let subscription_ends = async { while subscribed.recv().await.is_ok() {} };
+    tokio::time::timeout(Duration::from_secs(60), subscription_ends)
+        .await
+        .expect("the fan-out is closed to it");
     eventually("it is shown nowhere", || {
-        scene.presence_of("gone").iter().all(|at| at.0 == Presentness::Disconnected)
+        cluster.presence_of("gone").iter().all(|at| at.0 == Presentness::Disconnected)
     })
     .await;
 
-    // It may enrol again, and waits.
-    let mut again = scene.attach(1, "gone").await;
-    assert_eq!(again.key_status().await, KeyStatus::Pending);
+    // The deleted minion may submit its key again, which is then pending.
+    let mut reattached = cluster.attach(1, "gone").await;
+    assert_eq!(reattached.key_status().await, KeyStatus::Pending);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_key_gets_nowhere() {
-    let scene = Scene::new(2).await;
-    let (mut minion, _) = scene.join(0, "web-1").await;
-    scene.masters[1].consensus.decide(reject, &id("web-1"), &key_of("web-1")).expect("rejected");
+    let cluster = Scene::new(2).await;
+    let (mut minion, _) = cluster.join(0, "web-1").await;
+    cluster.masters[1].consensus.decide(reject, &id("web-1"), &key_of("web-1")).expect("rejected");
     assert_eq!(minion.key_status().await, KeyStatus::Rejected);
     assert!(minion.dismissed().await.contains("rejected"));
 
-    for place in 0..2 {
-        let mut again = scene.attach(place, "web-1").await;
+    for master_index in 0..2 {
+        let mut again = cluster.attach(master_index, "web-1").await;
         assert_eq!(again.key_status().await, KeyStatus::Rejected);
         assert!(again.dismissed().await.contains("rejected"));
         assert!(again.next().await.is_none());
@@ -113,14 +119,14 @@ async fn a_rejected_key_gets_nowhere() {
 
 #[tokio::test(start_paused = true)]
 async fn a_master_that_lags_gives_a_revoked_key_no_session() {
-    let scene = Scene::new(2).await;
-    drop(scene.join(1, "web-1").await);
-    scene.masters[1].consensus.hold();
-    scene.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
-    let lagging = scene.masters[1].consensus.replica();
+    let cluster = Scene::new(2).await;
+    drop(cluster.join(1, "web-1").await);
+    cluster.masters[1].consensus.hold();
+    cluster.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
+    let lagging = cluster.masters[1].consensus.replica();
     assert!(lagging.tables().ordinal_of(&id("web-1")).is_some(), "it does not know yet");
 
-    let mut again = scene.attach(1, "web-1").await;
+    let mut again = cluster.attach(1, "web-1").await;
     assert_eq!(
         again.key_status().await,
         KeyStatus::Pending,
@@ -130,15 +136,15 @@ async fn a_master_that_lags_gives_a_revoked_key_no_session() {
 
 #[tokio::test(start_paused = true)]
 async fn a_master_that_wakes_up_asks_before_it_lets_a_minion_in() {
-    let scene = Scene::new(2).await;
-    drop(scene.join(1, "web-1").await);
-    scene.masters[1].consensus.hold();
-    scene.masters[1].consensus.wake();
-    scene.masters[0]
+    let cluster = Scene::new(2).await;
+    drop(cluster.join(1, "web-1").await);
+    cluster.masters[1].consensus.hold();
+    cluster.masters[1].consensus.wake();
+    cluster.masters[0]
         .consensus
         .decide(delete, &id("web-1"), &key_of("web-1"))
         .expect("deleted while it slept");
-    let mut again = scene.attach(1, "web-1").await;
+    let mut again = cluster.attach(1, "web-1").await;
     assert_eq!(
         again.key_status().await,
         KeyStatus::Pending,
@@ -148,17 +154,17 @@ async fn a_master_that_wakes_up_asks_before_it_lets_a_minion_in() {
 
 #[tokio::test(start_paused = true)]
 async fn an_impersonator_is_denied_and_the_real_one_notices_nothing() {
-    let scene = Scene::new(1).await;
-    let (mut real, _) = scene.join(0, "web-1").await;
-    let mut false_one = Minion::attach(&scene.network, 0, "web-1", key_of("mallory"), 1).await;
-    assert_eq!(false_one.key_status().await, KeyStatus::Denied);
-    assert!(false_one.dismissed().await.contains("another key"));
-    assert!(false_one.next().await.is_none());
+    let cluster = Scene::new(1).await;
+    let (mut real, _) = cluster.join(0, "web-1").await;
+    let mut impersonator = Minion::attach(&cluster.network, 0, "web-1", key_of("mallory"), 1).await;
+    assert_eq!(impersonator.key_status().await, KeyStatus::Denied);
+    assert!(impersonator.dismissed().await.contains("another key"));
+    assert!(impersonator.next().await.is_none());
     assert!(real.ping().await);
-    assert_eq!(scene.presence_of("web-1"), [(Presentness::Connected, Some(MasterId(1)))]);
+    assert_eq!(cluster.presence_of("web-1"), [(Presentness::Connected, Some(MasterId(1)))]);
 
     let denied =
-        scene.masters[0].consensus.replica().tables().denied_of(&id("web-1")).expect("readable");
+        cluster.masters[0].consensus.replica().tables().denied_of(&id("web-1")).expect("readable");
     assert_eq!(
         denied.iter().map(|record| record.public_key).collect::<Vec<_>>(),
         [key_of("mallory").public_key()]
@@ -167,33 +173,35 @@ async fn an_impersonator_is_denied_and_the_real_one_notices_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn the_newer_session_of_a_minion_stays() {
-    let scene = Scene::new(1).await;
-    let (mut first, _) = scene.join(0, "web-1").await;
-    let (mut second, _) = scene.join(0, "web-1").await;
+    let cluster = Scene::new(1).await;
+    let (mut first, _) = cluster.join(0, "web-1").await;
+    let (mut second, _) = cluster.join(0, "web-1").await;
     assert!(first.dismissed().await.contains("attached again"));
     assert!(first.next().await.is_none());
     assert!(second.ping().await);
 
-    eventually("one session is left", || scene.masters[0].sessions.roster().counts().attached == 1)
-        .await;
-    assert_eq!(scene.presence_of("web-1"), [(Presentness::Connected, Some(MasterId(1)))]);
+    eventually("one session is left", || {
+        cluster.masters[0].sessions.roster().counts().attached == 1
+    })
+    .await;
+    assert_eq!(cluster.presence_of("web-1"), [(Presentness::Connected, Some(MasterId(1)))]);
 
-    let jid = scene.submit(0, "*", 60_000).await;
+    let jid = cluster.submit(0, "*", 60_000).await;
     assert_eq!(second.offered().await.job.peek().expect("readable").jid, jid);
 }
 
 #[tokio::test(start_paused = true)]
 async fn without_a_quorum_a_stranger_is_sent_away_and_a_known_minion_works() {
-    let scene = Scene::new(1).await;
-    let consensus = &scene.masters[0].consensus;
-    let (minion, _) = scene.join(0, "known").await;
+    let cluster = Scene::new(1).await;
+    let consensus = &cluster.masters[0].consensus;
+    let (minion, _) = cluster.join(0, "known").await;
     drop(minion);
     consensus.fail(Some(saltern_consensus::handle::ProposeError::NoQuorum));
     consensus.set_quorum(false, Duration::from_secs(60));
-    let mut stranger = scene.attach(0, "stranger").await;
+    let mut stranger = cluster.attach(0, "stranger").await;
     assert!(stranger.dismissed().await.contains("no quorum"));
 
-    let (mut known, _) = scene.join(0, "known").await;
+    let (mut known, _) = cluster.join(0, "known").await;
     assert!(!known.ping().await, "it is told that there is no quorum");
     assert_eq!(known.call(Call::Return(Vec::new())).await.1, Ok(Answer::Recorded(Vec::new())));
 
@@ -203,48 +211,49 @@ async fn without_a_quorum_a_stranger_is_sent_away_and_a_known_minion_works() {
 
 #[tokio::test(start_paused = true)]
 async fn a_master_without_contact_for_too_long_lets_no_minion_attach() {
-    let scene =
+    let cluster =
         Scene::with(1, Settings { auth_max_stale_seconds: 60, ..Settings::default() }).await;
-    scene.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
-    scene.masters[0].consensus.set_quorum(false, Duration::from_secs(61));
-    let mut minion = scene.attach(0, "web-1").await;
+    cluster.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
+    cluster.masters[0].consensus.set_quorum(false, Duration::from_secs(61));
+    let mut minion = cluster.attach(0, "web-1").await;
     assert!(minion.dismissed().await.contains("61 s ago, the limit is 60 s"));
 
-    scene.masters[0].consensus.set_quorum(false, Duration::from_secs(59));
-    scene.join(0, "web-1").await;
+    cluster.masters[0].consensus.set_quorum(false, Duration::from_secs(59));
+    cluster.join(0, "web-1").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn facts_are_proposed_once_and_again_when_they_change() {
-    let scene = Scene::new(1).await;
-    let (mut minion, _) = scene.join(0, "web-1").await;
+    let cluster = Scene::new(1).await;
+    let (mut minion, _) = cluster.join(0, "web-1").await;
     let facts = |os: &str| {
         let mut facts = saltern_wire::Map::new();
         facts.insert("os".into(), os.into());
         facts
     };
-    let proposed = || {
+    let proposal_count = || {
         let is_facts =
             |command: &Command| matches!(command, Command::Minion(MinionCommand::Facts { .. }));
-        scene.masters[0].consensus.asked().iter().filter(|command| is_facts(command)).count()
+        cluster.masters[0].consensus.asked().iter().filter(|command| is_facts(command)).count()
     };
 
-    let before = proposed();
-    for (os, expect) in [("Debian", 1), ("Debian", 1), ("Fedora", 2)] {
+    // Only grains that differ from the stored ones cause a proposal.
+    let before = proposal_count();
+    for (os, expected_proposals) in [("Debian", 1), ("Debian", 1), ("Fedora", 2)] {
         assert_eq!(minion.call(Call::Facts(facts(os))).await.1, Ok(Answer::Done));
-        assert_eq!(proposed() - before, expect, "{os}");
+        assert_eq!(proposal_count() - before, expected_proposals, "{os}");
 
-        let held = scene.masters[0]
+        let stored = cluster.masters[0]
             .consensus
             .replica()
             .tables()
             .facts(&id("web-1"))
             .expect("readable")
             .expect("reported");
-        assert_eq!((held.facts, held.incarnation), (facts(os), 1));
+        assert_eq!((stored.facts, stored.incarnation), (facts(os), 1));
     }
 
-    let (mut again, _) = scene.join(0, "web-1").await;
+    let (mut again, _) = cluster.join(0, "web-1").await;
     assert_eq!(again.call(Call::Facts(facts("Fedora"))).await.1, Ok(Answer::Done));
-    assert_eq!(proposed() - before, 2, "a new session changes nothing");
+    assert_eq!(proposal_count() - before, 2, "a new session changes nothing");
 }

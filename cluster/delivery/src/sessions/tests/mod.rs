@@ -1,5 +1,8 @@
-//! Masters with real sessions, publishing and presence, over a network in memory and a truth
-//! without Raft; minions that speak the real protocol.
+//! The test harness for sessions.
+//!
+//! Its masters run the real sessions, publishing and presence. They use an in-memory network and a
+//! replicated state without Raft. Its minions are scripted by the tests and speak the real
+//! protocol.
 
 mod batches;
 mod delivery;
@@ -36,7 +39,7 @@ use saltern_wire::{JobId, LogIndex, MasterId, RequestId};
 use std::collections::BTreeMap;
 use tokio_util::sync::DropGuard;
 
-/// A master without Raft, mesh and API.
+/// A test master that serves sessions, but runs no Raft, mesh or API.
 pub(super) struct Master {
     pub(super) consensus: MemoryReplica,
     pub(super) sessions: Sessions,
@@ -44,12 +47,12 @@ pub(super) struct Master {
     pub(super) jobs: Jobs,
     pub(super) watch: Watch,
     pub(super) rejections: Arc<RejectionLog>,
-    /// Whether what it publishes is lost on the way.
+    /// Whether the frames that this master publishes on its fan-out are dropped.
     pub(super) lossy: Arc<AtomicBool>,
     stop: DropGuard,
 }
 
-/// A fan-out whose frames go nowhere while a test says so.
+/// A fan-out that drops all published frames while `losing` is set.
 struct Lossy {
     inner: Arc<dyn Fanout>,
     losing: Arc<AtomicBool>,
@@ -79,14 +82,16 @@ impl Fanout for Lossy {
     }
 }
 
-/// Masters, network and what stops them.
+/// A test cluster of masters on an in-memory network. Dropping it stops the masters.
 pub(super) struct Scene {
     pub(super) network: MemoryNetwork,
     pub(super) masters: Vec<Master>,
+    /// The number of jobs submitted so far, from which request ids are derived.
     requests: std::cell::Cell<u8>,
 }
 
-/// Hands updates straight to the other presence.
+/// A peer channel that delivers presence updates by a direct call. It holds the presence of every
+/// master and the id of the sender.
 struct Direct(Arc<Mutex<BTreeMap<MasterId, Presence>>>, MasterId);
 
 #[async_trait::async_trait]
@@ -106,52 +111,69 @@ impl Scene {
         Self::behind(masters, settings, u64::MAX).await
     }
 
-    /// Masters whose ZMTP proxies let in so many connections.
+    /// Starts a test cluster in which each master's ZMTP proxy allows `connections_max`
+    /// connections.
     pub(super) async fn behind(masters: u64, settings: Settings, connections_max: u64) -> Self {
         let network = MemoryNetwork::new();
-        let truths = MemoryReplica::bootstrap_with(masters, settings);
+        let replicas = MemoryReplica::bootstrap_with(masters, settings);
         let peers = Arc::default();
         let mut started = Vec::new();
-        for consensus in truths {
+        for consensus in replicas {
             started.push(start(&network, consensus, &peers, connections_max).await);
         }
         Self { network, masters: started, requests: std::cell::Cell::new(0) }
     }
 
-    /// Submits a job at the master at `place`.
-    pub(super) async fn submit(&self, place: usize, target: &str, ttl_ms: u64) -> JobId {
+    /// Submits a `test.ping` job for the glob `target` at the master with the given index, and
+    /// returns its jid.
+    pub(super) async fn submit(&self, master_index: usize, target: &str, ttl_ms: u64) -> JobId {
         self.requests.set(self.requests.get() + 1);
         let request = RequestId::from_bytes([self.requests.get(); 16]);
         let submit = submission(target, Some(ttl_ms));
-        self.masters[place].jobs.submit(submit, "root", request).await.expect("a good job").0.jid
+        self.masters[master_index]
+            .jobs
+            .submit(submit, "root", request)
+            .await
+            .expect("a good job")
+            .0
+            .jid
     }
 
-    /// A minion with a session at the master at `place`, attached and nothing read yet.
-    pub(super) async fn attach(&self, place: usize, name: &str) -> Minion {
-        Minion::attach(&self.network, place, name, key_of(name), 1).await
+    /// Connects the minion `name` to the master with the given index and sends `Attach`, without
+    /// reading any reply.
+    pub(super) async fn attach(&self, master_index: usize, name: &str) -> Minion {
+        Minion::attach(&self.network, master_index, name, key_of(name), 1).await
     }
 
-    /// The same, accepted by an operator before, up to its grant.
-    pub(super) async fn join(&self, place: usize, name: &str) -> (Minion, Grant) {
+    /// Accepts the key of the minion `name` if necessary, attaches the minion to the master with
+    /// the given index, and waits for its fan-out grant.
+    pub(super) async fn join(&self, master_index: usize, name: &str) -> (Minion, Grant) {
         if self.masters[0].consensus.replica().tables().ordinal_of(&id(name)).is_none() {
             self.masters[0].consensus.enrol(&id(name), &key_of(name));
         }
-        let mut minion = self.attach(place, name).await;
+        let mut minion = self.attach(master_index, name).await;
         let grant = minion.granted().await;
         (minion, grant)
     }
 
-    /// Subscribes with what a grant gave.
-    pub(super) async fn subscribe(&self, place: usize, name: &str, grant: &Grant) -> Subscriber {
-        let id = u64::try_from(place).expect("few") + 1;
-        let clock = Arc::new(self.masters[place].consensus.clock());
+    /// Subscribes the minion `name` to the fan-out of the master with the given index, using
+    /// `grant`.
+    pub(super) async fn subscribe(
+        &self,
+        master_index: usize,
+        name: &str,
+        grant: &Grant,
+    ) -> Subscriber {
+        let id = u64::try_from(master_index).expect("few") + 1;
+        let clock = Arc::new(self.masters[master_index].consensus.clock());
         let transport = self.network.host(name);
         Subscriber::open(&transport, grant, master_key(id).public_key(), clock)
             .await
             .expect("a good grant")
     }
 
-    /// Where every master says that a minion is.
+    /// Returns each master's view of the minion `name`: its presence and the master to which it is
+    /// attached.
     pub(super) fn presence_of(
         &self,
         name: &str,
@@ -161,6 +183,7 @@ impl Scene {
     }
 }
 
+/// Starts a test master on the in-memory `network`, and registers its presence in `peers`.
 async fn start(
     network: &MemoryNetwork,
     consensus: MemoryReplica,
@@ -191,6 +214,7 @@ async fn start(
         &cancel,
     );
 
+    // Open the fan-out, wrapped so that tests can drop its frames, and the listener for sessions.
     let inner =
         io.transport.fanout(&Address::new(format!("m{number}"), 4505)).await.expect("a free port");
     let lossy = Arc::new(AtomicBool::new(false));
@@ -236,12 +260,13 @@ async fn start(
 }
 
 impl Master {
-    /// Ends all of its tasks.
+    /// Stops all tasks of this master.
     pub(super) fn stop(self) {
         drop(self.stop);
     }
 }
 
+/// Builds the submission of a `test.ping` job for the glob `target`.
 pub(super) fn submission(target: &str, ttl_ms: Option<u64>) -> Submit {
     Submit {
         target: Target::glob(target),
@@ -259,12 +284,12 @@ pub(super) fn id(name: &str) -> MinionId {
     MinionId::new(name).expect("an id")
 }
 
-/// The key of the minion with this name.
+/// Returns a key pair that is derived deterministically from the minion's `name`.
 pub(super) fn key_of(name: &str) -> Identity {
     Identity::from_seed(*blake3::hash(name.as_bytes()).as_bytes())
 }
 
-/// A minion that says what a test tells it to say.
+/// A scripted minion that sends only the messages that a test specifies.
 pub(super) struct Minion {
     session: Dialled,
     sequence: u64,
@@ -273,23 +298,26 @@ pub(super) struct Minion {
 impl Minion {
     pub(super) async fn attach(
         network: &MemoryNetwork,
-        place: usize,
+        master_index: usize,
         name: &str,
         identity: Identity,
         incarnation: u64,
     ) -> Self {
-        Self::attach_as(network, place, name, identity, incarnation, SessionRole::default()).await
+        Self::attach_as(network, master_index, name, identity, incarnation, SessionRole::default())
+            .await
     }
 
+    /// Connects to the master with the given index, completes the handshake and attaches in the
+    /// given `role`.
     pub(super) async fn attach_as(
         network: &MemoryNetwork,
-        place: usize,
+        master_index: usize,
         name: &str,
         identity: Identity,
         incarnation: u64,
         role: SessionRole,
     ) -> Self {
-        let address = Address::new(format!("m{}", place + 1), 4506);
+        let address = Address::new(format!("m{}", master_index + 1), 4506);
         let link = network.host(name).dial(&address).await.expect("a master listens");
         let expectation = Expectation {
             ca: ca().public_key().fingerprint(),
@@ -297,9 +325,10 @@ impl Minion {
             generation_min: 1,
         };
         let credentials = MinionCredentials { identity, minion: id(name), expectation };
-        let within = Duration::from_secs(5);
-        let mut session =
-            Dialled::open(link, &credentials, &SystemEntropy, within).await.expect("a real master");
+        let timeout = Duration::from_secs(5);
+        let mut session = Dialled::open(link, &credentials, &SystemEntropy, timeout)
+            .await
+            .expect("a real master");
 
         let attach = Attach {
             version: "1.0".into(),
@@ -320,7 +349,8 @@ impl Minion {
         self.session.sender.send(&message).await.expect("it listens");
     }
 
-    /// The next message; `None` if the session is over.
+    /// Returns the next message from the master, or `None` if the session has ended. Panics after a
+    /// minute without a message.
     pub(super) async fn next(&mut self) -> Option<ToMinion> {
         let within = Duration::from_secs(60);
         tokio::time::timeout(within, self.session.receiver.recv())
@@ -329,11 +359,12 @@ impl Minion {
             .ok()
     }
 
-    /// The first message that `wanted` takes; what comes before it is let go.
-    pub(super) async fn until<T>(&mut self, wanted: impl Fn(ToMinion) -> Option<T>) -> T {
+    /// Discards messages from the master until `extract` returns a value for one, and returns that
+    /// value. Panics if the session ends first.
+    pub(super) async fn until<T>(&mut self, extract: impl Fn(ToMinion) -> Option<T>) -> T {
         loop {
             let message = self.next().await.expect("the session stays open");
-            if let Some(found) = wanted(message) {
+            if let Some(found) = extract(message) {
                 return found;
             }
         }
@@ -356,7 +387,7 @@ impl Minion {
             .await
     }
 
-    /// Why the master ends the session.
+    /// Waits for the master's `Bye` message and returns its reason for ending the session.
     pub(super) async fn dismissed(&mut self) -> String {
         self.until(
             |message| if let ToMinion::Bye { reason, .. } = message { Some(reason) } else { None },
@@ -364,15 +395,16 @@ impl Minion {
         .await
     }
 
-    /// Whether nothing that `wanted` takes comes within `within`.
+    /// Reads messages from the master for up to `within`, and returns `true` if none satisfies
+    /// `is_match`.
     pub(super) async fn quiet(
         &mut self,
         within: Duration,
-        wanted: impl Fn(&ToMinion) -> bool,
+        is_match: impl Fn(&ToMinion) -> bool,
     ) -> bool {
         let listen = async {
             while let Ok(message) = self.session.receiver.recv().await {
-                if wanted(&message) {
+                if is_match(&message) {
                     return;
                 }
             }
@@ -381,6 +413,7 @@ impl Minion {
         tokio::time::timeout(within, listen).await.is_err()
     }
 
+    /// Pings the master and returns whether its pong reports a quorum.
     pub(super) async fn ping(&mut self) -> bool {
         self.sequence += 1;
         let sequence = self.sequence;
@@ -400,7 +433,8 @@ impl Minion {
         self.session.sender.send(&message).await.expect("it listens");
     }
 
-    /// The next credit, if one comes within `within`.
+    /// Returns the bytes in the master's next credit message, or `None` if none arrives in the time
+    /// `within`.
     pub(super) async fn credit(&mut self, within: Duration) -> Option<u64> {
         let credit =
             self.until(
@@ -409,6 +443,7 @@ impl Minion {
         tokio::time::timeout(within, credit).await.ok()
     }
 
+    /// Sends `call` to the master, and returns the log index and the result of the reply.
     pub(super) async fn call(&mut self, call: Call) -> (LogIndex, Result<Answer, CallError>) {
         self.sequence += 1;
         let sequence = self.sequence;
@@ -425,13 +460,13 @@ impl Minion {
     }
 }
 
-/// Looks until `condition` holds; a test fails when it does not within a minute.
-pub(super) async fn eventually(what: &str, condition: impl Fn() -> bool) {
+/// Polls until `condition` holds. Panics with `description` if it does not hold within a minute.
+pub(super) async fn eventually(description: &str, condition: impl Fn() -> bool) {
     for _ in 0..6000 {
         if condition() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    panic!("{what} did not come true");
+    panic!("{description} did not come true");
 }

@@ -1,4 +1,5 @@
-//! Standby sessions: what they get, who sees them, and what becomes of them when they are needed.
+//! Tests of standby sessions: the messages they get, their visibility in presence, and their
+//! promotion.
 
 use super::*;
 use futures::StreamExt;
@@ -6,134 +7,142 @@ use saltern_consensus::mesh::presence::Dispatch;
 use saltern_wire::session::MoveReason;
 
 impl Scene {
-    /// A second session of an accepted minion that works through `primary`.
-    async fn open_standby(&self, place: usize, name: &str, primary: u64) -> Minion {
+    /// Opens a standby session at the master with the given index, for an accepted minion whose
+    /// primary master has the id `primary`.
+    async fn open_standby(&self, master_index: usize, name: &str, primary: u64) -> Minion {
         let role = SessionRole::Standby { primary: MasterId(primary), preferred: false };
-        Minion::attach_as(&self.network, place, name, key_of(name), 1, role).await
+        Minion::attach_as(&self.network, master_index, name, key_of(name), 1, role).await
     }
 }
 
+/// Returns whether `message` is one that only a primary session may receive.
 fn is_work(message: &ToMinion) -> bool {
     matches!(message, ToMinion::Grant(_) | ToMinion::Offer(_) | ToMinion::Rekey(_))
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_standby_session_gets_nothing_and_is_not_in_presence_until_it_is_needed() {
-    let scene = Scene::new(2).await;
-    let (works, _) = scene.join(0, "web-1").await;
-    let mut waits = scene.open_standby(1, "web-1", 1).await;
-    assert!(matches!(waits.key_status().await, KeyStatus::Accepted { .. }));
+    let cluster = Scene::new(2).await;
+    let (primary, _) = cluster.join(0, "web-1").await;
+    let mut standby = cluster.open_standby(1, "web-1", 1).await;
+    assert!(matches!(standby.key_status().await, KeyStatus::Accepted { .. }));
 
-    let jid = scene.submit(0, "*", 60_000).await;
-    assert!(waits.quiet(Duration::from_secs(10), is_work).await);
-    assert!(waits.ping().await);
+    // The standby session gets no jobs, is not in presence, and may not make calls.
+    let jid = cluster.submit(0, "*", 60_000).await;
+    assert!(standby.quiet(Duration::from_secs(10), is_work).await);
+    assert!(standby.ping().await);
 
-    let here = (saltern_wire::api::Presence::Connected, Some(MasterId(1)));
-    eventually("it is seen where it works", || scene.presence_of("web-1") == [here, here]).await;
-    let counts = scene.masters[1].sessions.roster().counts();
+    let at_m1 = (saltern_wire::api::Presence::Connected, Some(MasterId(1)));
+    eventually("it is seen where it works", || cluster.presence_of("web-1") == [at_m1, at_m1])
+        .await;
+    let counts = cluster.masters[1].sessions.roster().counts();
     assert_eq!(counts, Counts { attached: 1, accepted: 0, standby: 1 });
 
-    let refused = waits.call(Call::Accept(vec![jid])).await.1;
+    let refused = standby.call(Call::Accept(vec![jid])).await.1;
     assert_eq!(refused, Err(CallError::NotAccepted), "it makes no calls while it waits");
-    drop(works);
-    waits.say(ToMaster::Role(SessionRole::Primary { moved: Some(MoveReason::Lost) })).await;
-    waits.granted().await;
+
+    // The minion loses its primary session and promotes the standby.
+    drop(primary);
+    standby.say(ToMaster::Role(SessionRole::Primary { moved: Some(MoveReason::Lost) })).await;
+    standby.granted().await;
     assert_eq!(
-        waits.offered().await.job.peek().expect("a job").jid,
+        standby.offered().await.job.peek().expect("a job").jid,
         jid,
         "what it owes is offered at once"
     );
-    assert_eq!(waits.call(Call::Accept(vec![jid])).await.1, Ok(Answer::Done));
+    assert_eq!(standby.call(Call::Accept(vec![jid])).await.1, Ok(Answer::Done));
 
-    let there = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
-    eventually("it is seen where it works now", || scene.presence_of("web-1") == [there, there])
+    let at_m2 = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
+    eventually("it is seen where it works now", || cluster.presence_of("web-1") == [at_m2, at_m2])
         .await;
-    let moves = scene.masters[1].sessions.moves().counts();
+    let moves = cluster.masters[1].sessions.moves().counts();
     assert!(moves.contains(&(MoveReason::Lost, 1)), "{moves:?}");
     assert_eq!(
-        scene.masters[1].sessions.roster().counts(),
+        cluster.masters[1].sessions.roster().counts(),
         Counts { attached: 1, accepted: 1, standby: 0 }
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_session_that_waits_does_not_keep_the_seat_of_a_dead_one_that_it_replaces() {
-    let scene = Scene::new(2).await;
+    let cluster = Scene::new(2).await;
 
-    // The link to the first master is a black hole: that one does not know yet that its session is
-    // dead.
-    let (_dead, _) = scene.join(0, "web-1").await;
-    let (_works, _) = scene.join(1, "web-1").await;
-    let mut waits = scene.open_standby(0, "web-1", 2).await;
-    waits.key_status().await;
-    let there = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
+    // The minion has moved to the second master. The first master has not yet noticed that its
+    // session is dead.
+    let (_dead, _) = cluster.join(0, "web-1").await;
+    let (_primary, _) = cluster.join(1, "web-1").await;
+    let mut standby = cluster.open_standby(0, "web-1", 2).await;
+    standby.key_status().await;
+    let at_m2 = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
     eventually("it is seen where it works, by all", || {
-        scene.presence_of("web-1") == [there, there]
+        cluster.presence_of("web-1") == [at_m2, at_m2]
     })
     .await;
     assert_eq!(
-        scene.masters[0].sessions.roster().counts(),
+        cluster.masters[0].sessions.roster().counts(),
         Counts { attached: 1, accepted: 0, standby: 1 }
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_revoked_key_loses_the_session_that_waits_too() {
-    let scene = Scene::new(2).await;
-    let (_works, _) = scene.join(0, "web-1").await;
-    let mut waits = scene.open_standby(1, "web-1", 1).await;
-    waits.key_status().await;
+    let cluster = Scene::new(2).await;
+    let (_primary, _) = cluster.join(0, "web-1").await;
+    let mut standby = cluster.open_standby(1, "web-1", 1).await;
+    standby.key_status().await;
     let delete = |keys| saltern_store::command::KeyCommand::Delete { keys, by: "root".into() };
-    scene.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
-    assert!(waits.dismissed().await.contains("deleted"));
-    eventually("it is gone", || scene.masters[1].sessions.roster().counts() == Counts::default())
+    cluster.masters[0].consensus.decide(delete, &id("web-1"), &key_of("web-1")).expect("deleted");
+    assert!(standby.dismissed().await.contains("deleted"));
+    eventually("it is gone", || cluster.masters[1].sessions.roster().counts() == Counts::default())
         .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stranger_has_no_second_session_and_submits_no_key_by_it() {
-    let scene = Scene::new(2).await;
-    let mut stranger = scene.open_standby(1, "unknown", 1).await;
+    let cluster = Scene::new(2).await;
+    let mut stranger = cluster.open_standby(1, "unknown", 1).await;
     assert!(stranger.dismissed().await.contains("only an accepted minion"));
-    assert!(scene.masters[0].consensus.replica().tables().key(&id("unknown")).is_none());
+    assert!(cluster.masters[0].consensus.replica().tables().key(&id("unknown")).is_none());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_session_that_works_does_not_go_back_to_waiting() {
-    let scene = Scene::new(2).await;
-    let (mut works, _) = scene.join(0, "web-1").await;
+    let cluster = Scene::new(2).await;
+    let (mut primary, _) = cluster.join(0, "web-1").await;
     let role = SessionRole::Standby { primary: MasterId(2), preferred: true };
-    works.say(ToMaster::Role(role)).await;
-    assert!(works.dismissed().await.contains("does not go back"));
+    primary.say(ToMaster::Role(role)).await;
+    assert!(primary.dismissed().await.contains("does not go back"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn sessions_that_wait_leave_room_behind_the_proxy_that_the_operator_chose() {
-    let scene = Scene::behind(2, Settings::default(), 10).await;
-    let mut works = Vec::new();
+    let cluster = Scene::behind(2, Settings::default(), 10).await;
+    let mut primaries = Vec::new();
     for number in 0..10 {
-        works.push(scene.join(0, &format!("web-{number}")).await);
+        primaries.push(cluster.join(0, &format!("web-{number}")).await);
     }
 
-    let mut waits = Vec::new();
+    // The second master allows ten connections. It admits eight standby sessions but no ninth.
+    let mut standbys = Vec::new();
     for number in 0..8 {
-        let mut minion = scene.open_standby(1, &format!("web-{number}"), 1).await;
+        let mut minion = cluster.open_standby(1, &format!("web-{number}"), 1).await;
         minion.key_status().await;
-        waits.push(minion);
+        standbys.push(minion);
     }
 
-    let mut late = scene.open_standby(1, "web-8", 1).await;
+    let mut late = cluster.open_standby(1, "web-8", 1).await;
     assert!(
         late.dismissed().await.contains("keeps its places"),
         "a quarter of the ten connections stays free"
     );
 
-    // Two that work come: the second one takes a place that has to be free for those who follow.
-    let roster = scene.masters[1].sessions.roster();
-    let (_first, _) = scene.join(1, "db-1").await;
+    // Two primary sessions arrive. The second one takes the last connection, so a standby is
+    // evicted.
+    let roster = cluster.masters[1].sessions.roster();
+    let (_first, _) = cluster.join(1, "db-1").await;
     assert_eq!(roster.counts(), Counts { attached: 9, accepted: 1, standby: 8 });
 
-    let (_second, _) = scene.join(1, "db-2").await;
+    let (_second, _) = cluster.join(1, "db-2").await;
     eventually("one that waits has gone", || {
         roster.counts() == Counts { attached: 9, accepted: 2, standby: 7 }
     })
@@ -141,27 +150,29 @@ async fn sessions_that_wait_leave_room_behind_the_proxy_that_the_operator_chose(
 }
 
 impl Minion {
-    /// Where it is asked to go, and why.
+    /// Waits for a `Move` request, and returns its destination master and reason.
     async fn asked_to_move(&mut self) -> (Option<MasterId>, MoveReason) {
-        let wish = |message| {
+        let extract_move = |message| {
             if let ToMinion::Move { to, reason, .. } = message { Some((to, reason)) } else { None }
         };
-        self.until(wish).await
+        self.until(extract_move).await
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
-    let scene = Scene::new(2).await;
-    let mut events = Box::pin(scene.masters[0].watch.events(None));
-    let (mut minion, _) = scene.join(0, "web-1").await;
+    let cluster = Scene::new(2).await;
+    let mut events = Box::pin(cluster.masters[0].watch.events(None));
+    let (mut minion, _) = cluster.join(0, "web-1").await;
     let ordinal =
-        scene.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")).expect("accepted");
-    let stranger = Ordinal(99);
+        cluster.masters[0].consensus.replica().tables().ordinal_of(&id("web-1")).expect("accepted");
+
+    // Request the move twice. The minion receives only one request.
+    let unknown_ordinal = Ordinal(99);
     let to = Some(MasterId(2));
-    let verdicts = scene.masters[0].sessions.dispatch(&[ordinal, stranger], to);
-    assert_eq!(verdicts, [(ordinal, Dispatch::Asked), (stranger, Dispatch::Absent)]);
-    assert_eq!(scene.masters[0].sessions.dispatch(&[ordinal], to), [(ordinal, Dispatch::Asked)]);
+    let verdicts = cluster.masters[0].sessions.dispatch(&[ordinal, unknown_ordinal], to);
+    assert_eq!(verdicts, [(ordinal, Dispatch::Asked), (unknown_ordinal, Dispatch::Absent)]);
+    assert_eq!(cluster.masters[0].sessions.dispatch(&[ordinal], to), [(ordinal, Dispatch::Asked)]);
     assert_eq!(minion.asked_to_move().await, (to, MoveReason::Asked));
     assert!(
         minion
@@ -171,19 +182,21 @@ async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
     );
 
     assert_eq!(
-        scene.masters[1].sessions.dispatch(&[ordinal], to),
+        cluster.masters[1].sessions.dispatch(&[ordinal], to),
         [(ordinal, Dispatch::Absent)],
         "it is not there"
     );
 
-    // It reaches the other master, and leaves the first one then.
+    // The minion attaches to the second master before it leaves the first.
     let role = SessionRole::Primary { moved: Some(MoveReason::Asked) };
-    let mut there = Minion::attach_as(&scene.network, 1, "web-1", key_of("web-1"), 1, role).await;
-    there.granted().await;
+    let mut new_session =
+        Minion::attach_as(&cluster.network, 1, "web-1", key_of("web-1"), 1, role).await;
+    new_session.granted().await;
     drop(minion);
-    let here = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
-    eventually("it is seen where it went", || scene.presence_of("web-1") == [here, here]).await;
+    let at_m2 = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
+    eventually("it is seen where it went", || cluster.presence_of("web-1") == [at_m2, at_m2]).await;
 
+    // The event stream must report a move, with no disconnection before it.
     let mut tags = Vec::new();
     let moved = loop {
         let next = tokio::time::timeout(Duration::from_secs(60), events.next()).await;
@@ -204,11 +217,12 @@ async fn who_is_sent_elsewhere_is_asked_once_and_the_move_is_told_as_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_round_trip_is_seen_at_every_master() {
-    let scene = Scene::new(2).await;
-    let (mut minion, _) = scene.join(0, "web-1").await;
+    let cluster = Scene::new(2).await;
+    let (mut minion, _) = cluster.join(0, "web-1").await;
     minion.say(ToMaster::Ping { sequence: 1, round_trip_us: Some(1_234) }).await;
     let seen = || -> Vec<Option<u64>> {
-        let whereabouts = scene.masters.iter().map(|master| master.presence.where_is(&id("web-1")));
+        let whereabouts =
+            cluster.masters.iter().map(|master| master.presence.where_is(&id("web-1")));
         whereabouts.map(|found| found.round_trip_us).collect()
     };
     eventually("both masters know", || seen() == [Some(1_234); 2]).await;
@@ -216,12 +230,15 @@ async fn a_round_trip_is_seen_at_every_master() {
 
 #[tokio::test(start_paused = true)]
 async fn while_the_minions_of_a_dead_master_change_over_answers_give_way_and_pings_do_not() {
-    let scene = Scene::new(1).await;
-    let (mut busy, _) = scene.join(0, "busy").await;
-    let (mut idle, _) = scene.join(0, "idle").await;
-    let jid = scene.submit(0, "busy", 60_000).await;
+    let cluster = Scene::new(1).await;
+    let (mut busy, _) = cluster.join(0, "busy").await;
+    let (mut idle, _) = cluster.join(0, "idle").await;
+    let jid = cluster.submit(0, "busy", 60_000).await;
     busy.offered().await;
-    let shared = &scene.masters[0].sessions.shared;
+
+    // Simulate 1,000 minions failing over to this master. After its next call, the busy session is
+    // no longer read.
+    let shared = &cluster.masters[0].sessions.shared;
     shared.failover_priority.begin(1_000, shared.io.clock.monotonic());
     let (_, accepted) = busy.call(Call::Accept(vec![jid])).await;
     accepted.expect("what was on its way is answered");
@@ -229,6 +246,7 @@ async fn while_the_minions_of_a_dead_master_change_over_answers_give_way_and_pin
     let pong = |message: &ToMinion| matches!(message, ToMinion::Pong { .. });
     assert!(busy.quiet(Duration::from_millis(500), pong).await, "nothing more is read from it");
 
+    // The idle session is still served, and the busy one resumes once the failover is complete.
     idle.ping().await;
     for _ in 0..1_000 {
         shared.failover_priority.handle_seated();

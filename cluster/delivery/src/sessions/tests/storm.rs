@@ -1,4 +1,4 @@
-//! A whole fleet that arrives in the same moment: a queue, not a collapse.
+//! Tests that a master queues a fleet that attaches all at once, instead of being overloaded.
 
 use super::*;
 use saltern_pubsub::channel::SessionError;
@@ -6,7 +6,7 @@ use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::handshake::slot::Ticket;
 use tokio::task::JoinSet;
 
-/// What an operator allows, a second.
+/// The configured limit on attaching minions per second.
 const RATE: u32 = 50;
 
 fn credentials(name: &str) -> MinionCredentials {
@@ -18,7 +18,7 @@ fn credentials(name: &str) -> MinionCredentials {
     MinionCredentials { identity: key_of(name), minion: id(name), expectation }
 }
 
-/// Dials the first master once.
+/// Connects the minion `name` to the first master once, presenting `ticket` if it has one.
 async fn dial(
     network: &MemoryNetwork,
     name: &str,
@@ -29,17 +29,20 @@ async fn dial(
         .await
 }
 
-/// Attaches as a minion does, obeying every slot; says how often it dialled, and when it was
-/// granted the fan-out.
+/// Attaches the minion `name` as a real minion would, waiting for every slot that the master
+/// assigns.
+///
+/// Returns the number of connection attempts and the monotonic time at which the fan-out was
+/// granted.
 async fn come(
     network: MemoryNetwork,
     clock: Arc<dyn saltern_wire::io::Clock>,
     name: String,
 ) -> (u32, Duration) {
-    let mut dialled = 0;
+    let mut attempts = 0;
     let mut ticket = None;
     let session = loop {
-        dialled += 1;
+        attempts += 1;
         match dial(&network, &name, ticket).await {
             Ok(session) => break session,
             Err(SessionError::Slot { slot, .. }) => {
@@ -64,25 +67,25 @@ async fn come(
 
     minion.session.sender.send(&ToMaster::Attach(attach)).await.expect("it listens");
     minion.granted().await;
-    (dialled, clock.monotonic())
+    (attempts, clock.monotonic())
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
-    let scene = Scene::with(1, Settings { attach_per_second: RATE, ..Settings::default() }).await;
-    let master = &scene.masters[0];
+    let cluster = Scene::with(1, Settings { attach_per_second: RATE, ..Settings::default() }).await;
+    let master = &cluster.masters[0];
     let names: Vec<_> = (0..200).map(|number| format!("web-{number}")).collect();
     for name in &names {
         master.consensus.enrol(&id(name), &key_of(name));
     }
 
-    // What an operator allows is looked at ten times a second.
+    // Wait for the rate setting to take effect. The master reads it ten times per second.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let clock: Arc<dyn saltern_wire::io::Clock> = Arc::new(master.consensus.clock());
     let began = clock.monotonic();
     let mut fleet = JoinSet::new();
     for name in names {
-        fleet.spawn(come(scene.network.clone(), Arc::clone(&clock), name));
+        fleet.spawn(come(cluster.network.clone(), Arc::clone(&clock), name));
     }
 
     let mut attached = Vec::new();
@@ -90,10 +93,13 @@ async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
         attached.push(minion.expect("no minion failed"));
     }
 
-    assert!(attached.iter().all(|(dialled, _)| *dialled <= 2), "once to ask and once at its slot");
+    assert!(
+        attached.iter().all(|(attempts, _)| *attempts <= 2),
+        "once to ask and once at its slot"
+    );
     let took = attached.iter().map(|(_, at)| at.saturating_sub(began)).max().expect("some");
 
-    // 50 at once, then 50 a second.
+    // The master admits 50 minions at once and then 50 per second, so 200 minions take about 3 s.
     assert!((2_900..=3_500).contains(&took.as_millis()), "{took:?}");
     let queue = master.sessions.queue();
     assert_eq!(
@@ -106,11 +112,11 @@ async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
 
 #[tokio::test(start_paused = true)]
 async fn minions_are_told_to_spread_for_no_longer_than_an_operator_wants() {
-    let scene = Scene::new(1).await;
-    let master = &scene.masters[0];
+    let cluster = Scene::new(1).await;
+    let master = &cluster.masters[0];
     let mut minions = Vec::new();
     for number in 0..3 {
-        minions.push(scene.join(0, &format!("web-{number}")).await);
+        minions.push(cluster.join(0, &format!("web-{number}")).await);
     }
 
     let set = |name: &str, value: u64| {
@@ -133,16 +139,20 @@ async fn minions_are_told_to_spread_for_no_longer_than_an_operator_wants() {
 
 #[tokio::test(start_paused = true)]
 async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
-    let scene = Scene::with(1, Settings { attach_per_second: RATE, ..Settings::default() }).await;
-    let master = &scene.masters[0];
+    let cluster = Scene::with(1, Settings { attach_per_second: RATE, ..Settings::default() }).await;
+    let master = &cluster.masters[0];
     master.consensus.enrol(&id("web-1"), &key_of("web-1"));
     tokio::time::sleep(Duration::from_secs(1)).await;
     let mut notices = master.rejections.subscribe();
 
-    // One host that comes again and again, says its first word, and leaves.
+    // A rogue host connects repeatedly, sends only the first handshake message, and disconnects.
     for _ in 0..1_500 {
-        let mut link =
-            scene.network.host("rogue").dial(&Address::new("m1", 4506)).await.expect("it listens");
+        let mut link = cluster
+            .network
+            .host("rogue")
+            .dial(&Address::new("m1", 4506))
+            .await
+            .expect("it listens");
         let mut hello = vec![7; 32];
         hello.push(saltern_wire::handshake::SESSION_VERSION);
         link.sender.send(hello.into()).await.expect("it listens");
@@ -151,14 +161,15 @@ async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 
-    let told = notices.try_recv().expect("the source is named");
+    let notice = notices.try_recv().expect("the source is named");
     assert_eq!(
-        (told.data["kind"].as_str(), told.data["who"].as_str()),
+        (notice.data["kind"].as_str(), notice.data["who"].as_str()),
         (Some("slots_wasted"), Some("rogue"))
     );
 
-    let (dialled, _) =
-        come(scene.network.clone(), Arc::new(master.consensus.clock()), "web-1".into()).await;
-    assert_eq!(dialled, 1, "there was room: {:?}", master.sessions.queue());
+    // A real minion is still admitted at its first attempt.
+    let (attempts, _) =
+        come(cluster.network.clone(), Arc::new(master.consensus.clock()), "web-1".into()).await;
+    assert_eq!(attempts, 1, "there was room: {:?}", master.sessions.queue());
     assert!(master.sessions.queue().waiting <= 16, "{:?}", master.sessions.queue());
 }

@@ -4,21 +4,22 @@ use super::jobs::is_offer;
 use super::*;
 use saltern_wire::agent::AgentReport;
 
-/// Enough minions that a job for all of them goes over the fan-out.
+/// The size of the test fleet, large enough that a job for all minions is published on the fan-out.
 const MINIONS: usize = 40;
 
-/// Returns a master with a fleet that has been attached for a while. It offers nothing again by
-/// itself during a test.
+/// Starts one master with a fleet that has been attached for a few seconds. Periodic re-offers of
+/// jobs are too rare to occur during a test.
 async fn fleet() -> (Scene, Vec<Minion>) {
-    let scene = Scene::with(1, Settings { offer_again_ms: 600_000, ..Settings::default() }).await;
+    let cluster = Scene::with(1, Settings { offer_again_ms: 600_000, ..Settings::default() }).await;
     let mut minions = Vec::new();
     for number in 0..MINIONS {
-        minions.push(scene.join(0, &format!("web-{number}")).await.0);
+        minions.push(cluster.join(0, &format!("web-{number}")).await.0);
     }
     tokio::time::sleep(Duration::from_secs(4)).await;
-    (scene, minions)
+    (cluster, minions)
 }
 
+/// Builds an agent report. A `fanout_error` means that the minion cannot reach the fan-out.
 fn report(fanout_error: Option<&str>) -> ToMaster {
     ToMaster::Report(AgentReport {
         number: 1,
@@ -33,30 +34,32 @@ fn is_keepalive(message: &ToMinion) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn wide_jobs_go_through_the_session_until_the_minion_reaches_the_fanout() {
-    let (scene, mut minions) = fleet().await;
+    let (cluster, mut minions) = fleet().await;
     let moment = Duration::from_millis(100);
 
-    // The master confirms at once, and offers the job that the minion has missed.
-    let missed = scene.submit(0, "*", 600_000).await;
+    // When the minion reports a fan-out error, the master sends a keepalive at once and offers the
+    // missed job.
+    let missed = cluster.submit(0, "*", 600_000).await;
     assert!(minions[0].quiet(moment, is_offer).await, "the job went over the fan-out");
 
     minions[0].say(report(Some("refused"))).await;
     assert!(!minions[0].quiet(moment, is_keepalive).await);
     assert_eq!(minions[0].offered().await.job.peek().expect("readable").jid, missed);
     assert_eq!(
-        scene.masters[0].presence.where_is(&id("web-0")).fanout_error.as_deref(),
+        cluster.masters[0].presence.where_is(&id("web-0")).fanout_error.as_deref(),
         Some("refused")
     );
 
-    // Later jobs and keepalives follow, for this minion only.
-    scene.submit(0, "*", 600_000).await;
+    // Later jobs and keepalives also go through the session, but only for this minion.
+    cluster.submit(0, "*", 600_000).await;
     assert!(!minions[0].quiet(moment, is_offer).await);
     assert!(!minions[0].quiet(Duration::from_secs(6), is_keepalive).await);
     assert!(minions[1].quiet(moment, |message| is_offer(message) || is_keepalive(message)).await);
 
+    // Once the minion reaches the fan-out again, the session no longer carries them.
     minions[0].say(report(None)).await;
     minions[0].ping().await;
-    scene.submit(0, "*", 600_000).await;
+    cluster.submit(0, "*", 600_000).await;
     assert!(
         minions[0]
             .quiet(Duration::from_secs(6), |message| is_offer(message) || is_keepalive(message))
@@ -66,8 +69,8 @@ async fn wide_jobs_go_through_the_session_until_the_minion_reaches_the_fanout() 
 
 #[tokio::test(start_paused = true)]
 async fn repeated_reports_do_not_make_the_master_repeat_its_offers() {
-    let (scene, mut minions) = fleet().await;
-    scene.submit(0, "*", 600_000).await;
+    let (cluster, mut minions) = fleet().await;
+    cluster.submit(0, "*", 600_000).await;
     minions[0].say(report(Some("refused"))).await;
     minions[0].offered().await;
 
@@ -79,9 +82,9 @@ async fn repeated_reports_do_not_make_the_master_repeat_its_offers() {
 
 #[tokio::test(start_paused = true)]
 async fn a_minion_that_leaves_is_no_longer_counted() {
-    let scene = Scene::new(1).await;
-    let roster = scene.masters[0].sessions.roster();
-    let (mut minion, _) = scene.join(0, "web-1").await;
+    let cluster = Scene::new(1).await;
+    let roster = cluster.masters[0].sessions.roster();
+    let (mut minion, _) = cluster.join(0, "web-1").await;
     minion.say(report(Some("refused"))).await;
     eventually("the report", || roster.without_fanout().len() == 1).await;
 
