@@ -1,11 +1,12 @@
-//! Which masters belong to the cluster, and what becomes of its data.
+//! Cluster membership, and the backup and recovery of the cluster's data.
 //!
-//! [`bootstrap`] makes a cluster and joins one, [`membership`] changes it, [`regions`] adapts it to
-//! distances. [`backup`] and [`recover`] bring its data back, and [`drill`] injects faults on an
-//! operator's request. `saltern_node` puts these together with the other parts of a master.
+//! [`bootstrap`] creates or joins a cluster, and [`membership`] adds and removes masters.
+//! [`regions`] adapts the cluster to the latency between its masters. [`backup`] and [`recover`]
+//! bring back lost data, and [`drill`] injects faults at an operator's request. `saltern_node`
+//! combines these with the other parts of a master.
 //!
-//! **It refuses** to run without the credentials of a cluster, and to serve HTTP: errors are
-//! [`saltern_wire::api::ApiError`].
+//! This crate does not run without a cluster's credentials. It does not serve HTTP either, but
+//! reports errors as [`saltern_wire::api::ApiError`].
 
 pub mod backup;
 pub mod bootstrap;

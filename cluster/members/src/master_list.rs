@@ -1,8 +1,10 @@
-//! A new master list: decided on, signed by a majority, put in place.
+//! Changes to the master list.
 //!
-//! **Invariants.** A master list that was decided on is signed and put in place by whichever comes
-//! first: the master that wanted it, or the leader's next sweep if that one died on the way. Until
-//! then no other one can be decided on.
+//! A change takes three steps. The new list is first committed to the log as a plan. A majority of
+//! the masters then signs it, and finally the signed list is installed.
+//!
+//! **Invariants.** A planned list is always completed, either by the master that proposed it or, if
+//! that master dies, by the leader's next periodic sweep. No other list can be planned until then.
 
 use saltern_consensus::ca::Unsigned;
 use saltern_consensus::handle::{ProposeError, ProposeRequest};
@@ -15,16 +17,17 @@ use saltern_wire::access::Actor;
 use saltern_wire::api::ApiError;
 use saltern_wire::master::MasterList;
 
-/// Why a master list is not in place.
+/// The reason why a new master list was not installed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PlaceError {
-    /// The truth does not take it. Of two at one time, one is a conflict.
+    /// The state machine refused the list. If two lists are proposed at once, one fails with a
+    /// conflict.
     #[error(transparent)]
     Refused(#[from] CommandError),
-    /// It may be decided on or not.
+    /// A proposal failed, so the list may or may not have been planned.
     #[error(transparent)]
     Proposal(#[from] ProposeError),
-    /// It is decided on. The leader's sweep goes on trying.
+    /// The list is planned, but could not be signed. The leader's periodic sweep keeps trying.
     #[error(transparent)]
     Unsigned(#[from] Unsigned),
     /// The tables cannot be read.
@@ -43,29 +46,38 @@ impl From<PlaceError> for ApiError {
     }
 }
 
-/// Decides on `next` on behalf of `actor`, and puts it in place. `name` names the decision.
+/// Commits `next` as the planned master list on behalf of `actor`, and then signs and installs it.
+/// `request_id` makes a retry idempotent.
+///
+/// Fails if the list is refused, a proposal fails, or no majority signs the list. A list that was
+/// already planned is completed later by the leader.
 pub(crate) async fn place(
     replica: &dyn Replica,
     actor: Option<Actor>,
     next: &MasterList,
-    name: Option<RequestId>,
+    request_id: Option<RequestId>,
 ) -> Result<(), PlaceError> {
     let plan = Command::Master(MasterCommand::Plan { master_list: next.clone() });
-    let write = ProposeRequest::control(plan).with_id(name).on_behalf_of(actor);
-    replica.propose(write).await?.applied?;
+    let request = ProposeRequest::control(plan).with_id(request_id).on_behalf_of(actor);
+    replica.propose(request).await?.applied?;
     settle(replica).await
 }
 
-/// Has the master list signed that was decided on, if one waits for it, and puts it in place.
+/// Obtains the signature for the planned master list and installs the list. Does nothing if no list
+/// is planned.
+///
+/// Fails if signing or the proposal fails, unless another master has installed the list in the
+/// meantime.
 pub(crate) async fn settle(replica: &dyn Replica) -> Result<(), PlaceError> {
     let Some(planned) = replica.tables().planned_master_list()? else { return Ok(()) };
-    let is_over =
+    let is_no_longer_planned =
         || Ok::<_, PlaceError>(replica.tables().planned_master_list()?.as_ref() != Some(&planned));
+
     let signature =
         match replica.sign(&Signable::MasterList(planned.generation, planned.version)).await {
             Ok(signature) => signature,
-            // Another master has put it in place.
-            Err(_) if is_over()? => return Ok(()),
+            // Another master has already installed the list.
+            Err(_) if is_no_longer_planned()? => return Ok(()),
             Err(error) => return Err(error.into()),
         };
 
@@ -73,7 +85,7 @@ pub(crate) async fn settle(replica: &dyn Replica) -> Result<(), PlaceError> {
     let command = Command::Master(MasterCommand::MasterList { master_list });
     match replica.propose(ProposeRequest::control(command)).await?.applied {
         Ok(_) => Ok(()),
-        Err(CommandError::Conflict(_)) if is_over()? => Ok(()),
+        Err(CommandError::Conflict(_)) if is_no_longer_planned()? => Ok(()),
         Err(refused) => Err(refused.into()),
     }
 }

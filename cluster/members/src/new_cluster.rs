@@ -1,8 +1,10 @@
-//! One master carries a truth on alone, under a higher generation: after a restore, and after the
-//! others were lost for good.
+//! Forcing a new cluster, in which one master continues the replicated state alone under a higher
+//! generation.
 //!
-//! What both have in common stands here: the credentials of that master, the master list that names
-//! it alone, and the command that puts it in place. Everything is made before anything is written.
+//! This happens after a restore from a backup, and after all other masters were permanently lost.
+//! This module has the parts that both cases share: the master's credentials, a master list with
+//! only that master, and the command that installs the list. All of these are built before anything
+//! is written.
 
 use crate::bootstrap::WEIGHT_ORDINARY;
 use saltern_config::Config;
@@ -19,37 +21,44 @@ use saltern_wire::{ClusterId, LogicalTime, MasterId, RequestId};
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// What is to be carried on, and by whom.
+/// The inputs for forcing a new single-master cluster that continues existing replicated state.
 pub struct NewCluster {
-    /// Which cluster it is from now on.
+    /// The id that the cluster has from now on.
     pub cluster: ClusterId,
-    /// Clusters whose minions follow, the latest one first.
+    /// The ids of the earlier clusters whose minions should follow this one, newest first.
     pub succeeds: Vec<ClusterId>,
-    /// Above every earlier one.
+    /// The new generation, which must be higher than every earlier one.
     pub generation: u64,
     /// The master's id.
     pub master: MasterId,
-    /// Its name.
+    /// The master's name.
     pub name: String,
-    /// Its key.
+    /// The master's key pair.
     pub identity: Arc<Identity>,
-    /// The CA of all these clusters, with all of its key.
+    /// The certificate authority of this cluster and its predecessors, with its complete private
+    /// key.
     pub authority: Authority,
-    /// The number under which this master holds that key, above that of every sharing before.
+    /// The sharing number under which this master stores the CA key. It must be higher than that of
+    /// every earlier split of the key into shares.
     pub sharing: u64,
-    /// Its X.509 certificate, PEM.
+    /// The CA's X.509 certificate, in PEM format.
     pub ca_certificate_pem: String,
-    /// Seals secret values of the truth.
+    /// The key that encrypts secret values in the replicated state.
     pub state_secret: Zeroizing<[u8; 32]>,
-    /// The secrets of the truth, which the new state secret has to open.
+    /// The encrypted secrets of the existing replicated state, which the new state secret must be
+    /// able to decrypt.
     pub secrets: Vec<SealedSecret>,
-    /// The wall clock: the truth's time jumps there, so that no job gets a name that an earlier one
-    /// had.
+    /// The current wall-clock time. The cluster's logical time jumps to it, so that no new job
+    /// reuses an earlier jid.
     pub now: LogicalTime,
 }
 
 impl NewCluster {
-    /// The credentials of the master, and the proposal that its log gets.
+    /// Builds the master's credentials and the `ForceNewCluster` proposal to append to its log.
+    /// Writes nothing.
+    ///
+    /// Fails if the master's TLS certificate cannot be issued, or if a certificate cannot be
+    /// parsed.
     pub fn prepare(
         self,
         config: &Config,
@@ -70,6 +79,7 @@ impl NewCluster {
             now,
         } = self;
 
+        // Certify the master, and sign a master list in which it is the only voter.
         let public_key = identity.public_key();
         let endpoints = config.endpoints();
         let certificate = authority.certify(master, &name, public_key, generation);
@@ -92,6 +102,7 @@ impl NewCluster {
         let master_list = authority.sign_master_list(&master_list);
         let tls_certificate_pem = authority.tls_certificate_pem(master, &public_key, &endpoints)?;
 
+        // Build the command that switches the replicated state to the new cluster.
         let force_new_cluster = MasterCommand::ForceNewCluster {
             cluster,
             ca_certificate_pem: ca_certificate_pem.clone(),
@@ -133,8 +144,8 @@ impl NewCluster {
     }
 }
 
-/// Whether `master_list` is one that a [`NewCluster`] made for `master`: it names that one alone,
-/// and is not a first one.
+/// Returns whether `master_list` is one that [`NewCluster`] created for `master`. Such a list
+/// contains only that master, and is the first version of a generation above 1.
 pub fn is_alone(master_list: &MasterList, master: MasterId) -> bool {
     let [only] = master_list.masters.as_slice() else { return false };
     only.id == master && master_list.version == 1 && master_list.generation > 1

@@ -38,20 +38,21 @@ pub(crate) const APPLIED_FILE: &str = "applied-settings.json";
 /// The largest such file that is read, in bytes. It holds a handful of short values.
 const APPLIED_BYTES_MAX: u64 = 64 * 1024;
 
-/// How long one attempt waits for a majority to confirm that this master's settings are current.
+/// The time that one attempt waits for a majority to confirm that this master's settings are
+/// current.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause before the next attempt while there is no quorum. It is short because minions may be
 /// waiting.
 const RETRY_WITHOUT_QUORUM: Duration = Duration::from_millis(50);
 
-/// The pause before a rejected value is tried again. A profile, for example, fits only once the
-/// round trips are measured.
+/// The pause before a rejected value is tried again. A rejection may be temporary. For example, a
+/// timing profile is accepted only once the round trips between masters have been measured.
 const RETRY_REJECTED: Duration = Duration::from_secs(5);
 
 const AUTO_ACCEPT: &str = "auto_accept";
 
-/// Why a setting cannot be changed.
+/// The reason why a cluster setting cannot be changed.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidSetting {
     /// The name is unknown, or the value has the wrong type.
@@ -62,11 +63,15 @@ pub enum InvalidSetting {
     Unsuitable(String),
 }
 
-/// Checks a new value against what this master knows of the cluster, and returns the commands that
-/// set it, in order.
+/// Validates a new `value` for the cluster setting `name`, and returns the commands that set it, in
+/// order.
 ///
-/// There are two commands when `profile` becomes `auto` and the round trips are measured: the
+/// There are two commands when `profile` becomes `auto` and the round trips have been measured. The
 /// second one sets `timing`.
+///
+/// Fails with `Malformed` for an unknown name or a value of the wrong type. Fails with `Unsuitable`
+/// for `timing`, for a profile that does not fit the measured latency, and for a region without
+/// masters.
 pub fn plan_change(
     consensus: &Consensus,
     name: &str,
@@ -83,6 +88,7 @@ pub fn plan_change(
         return Ok(commands);
     };
 
+    // Some settings must also fit the current masters.
     match name {
         "timing" => {
             let reason =
@@ -94,7 +100,7 @@ pub fn plan_change(
                 .map_err(|unfit| InvalidSetting::Unsuitable(unfit.to_string()))?,
             None => commands.extend(
                 duty::measured_profile(consensus, &master_list)
-                    .map(|fits| set("timing", json!(fits))),
+                    .map(|measured| set("timing", json!(measured))),
             ),
         },
         "preferred_region" => {
@@ -142,9 +148,9 @@ pub(crate) fn initial_record(configured: &ConfiguredSettings) -> Option<String> 
     is_on.then(|| json!({ AUTO_ACCEPT: true }).to_string())
 }
 
-/// Why one attempt to write a configured value failed.
+/// The reason why an attempt to write a configured value to the cluster failed.
 enum NotWritten {
-    /// There is no quorum, or the answer was lost.
+    /// There is no quorum, or the reply was lost.
     Unavailable,
     /// The cluster does not accept the value at present.
     Rejected(String),
@@ -186,8 +192,8 @@ impl Applier {
         applier
     }
 
-    /// Wraps the listener for minions, so that it turns them away while `auto_accept` may still be
-    /// on against the configuration.
+    /// Wraps the listener for minions so that it closes all connections until a pending
+    /// `auto_accept: false` has been written to the cluster.
     pub fn guard(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
         Box::new(GuardedListener { listener, minions_allowed: self.minions_allowed.clone() })
     }
@@ -207,7 +213,7 @@ impl Applier {
             tracing::warn!("{overridden}; {}", overridden.remedy());
         }
 
-        // The values are written concurrently, because the cluster may reject one of them for ever.
+        // The values are written concurrently, because the cluster may reject one of them forever.
         let mut writes = FuturesUnordered::new();
         for (name, value) in self.pending.clone() {
             let consensus = consensus.clone();
@@ -225,6 +231,7 @@ impl Applier {
         }
     }
 
+    /// Lets minions connect, unless `auto_accept: false` still has to be written to the cluster.
     fn allow_minions_if_safe(&self) {
         if self.pending.get(AUTO_ACCEPT) != Some(&json!(false)) {
             self.minions_allowed.cancel();
@@ -250,14 +257,17 @@ impl Applier {
         match self.disk.replace(&self.path, json!(applied).to_string().as_bytes()) {
             Ok(()) => self.applied = applied,
             Err(error) => {
-                tracing::warn!(%error, "cannot record the applied settings; the next start will apply them again")
+                tracing::warn!(
+                    %error,
+                    "cannot record the applied settings; the next start will apply them again"
+                );
             }
         }
     }
 }
 
-/// Tries to set `name` until the cluster has `value`, or until an operator has set it to something
-/// else.
+/// Sets the cluster setting `name` to `value`, retrying until that succeeds or an operator changes
+/// the setting.
 async fn write(consensus: &Consensus, name: &str, value: &Value) {
     let current = || consensus.tables().settings().get(name);
     let before = current();
@@ -269,7 +279,11 @@ async fn write(consensus: &Consensus, name: &str, value: &Value) {
     while current() == before {
         match try_write(consensus, name, value).await {
             Ok(()) => {
-                tracing::info!(setting = name, %value, "changed a cluster setting to match this master's configuration");
+                tracing::info!(
+                    setting = name,
+                    %value,
+                    "changed a cluster setting to match this master's configuration"
+                );
                 return;
             }
             Err(NotWritten::Unavailable) => tokio::time::sleep(RETRY_WITHOUT_QUORUM).await,

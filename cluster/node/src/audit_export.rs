@@ -1,9 +1,10 @@
-//! Copies the audit log to a file or to syslog, one JSON object an entry, where a master that is
-//! broken into cannot take it back.
+//! Copies the audit log to a file or to syslog, as one JSON object per entry. An attacker who takes
+//! over the master cannot retract entries that were exported.
 //!
-//! **Invariants.** Entries leave in order and at least once: the number of the last one that left
-//! is written to the data directory after it. A destination that is away holds up no write; it gets
-//! what it missed, as far as `audit_keep_seconds` reaches.
+//! Entries are exported in order and at least once. The number of the last exported entry is
+//! written to a cursor file in the data directory after the export. An unavailable destination does
+//! not block writes to the cluster. It later receives the entries that it missed, unless they are
+//! older than `audit_keep_seconds`.
 
 use saltern_config::AuditDestination;
 use saltern_consensus::handle::Consensus;
@@ -18,16 +19,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Pause when there is nothing to send, or the destination is away.
+/// The pause when there are no more entries to export or the destination is unavailable. It is also
+/// the write timeout for syslog.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Entries between two writes of the cursor.
+/// The maximum number of audit entries that are exported between two writes of the cursor file.
 const ENTRIES_MAX: usize = 1000;
 
-/// Facility authpriv (10) and severity notice (5), as RFC 5424 section 6.2.1 counts them.
+/// The syslog priority for the facility authpriv (10) and the severity notice (5), computed as in
+/// RFC 5424, section 6.2.1.
 const SYSLOG_PRIORITY: u8 = 10 * 8 + 5;
 
-/// Copies the audit log for as long as it is polled. How far it got stands in `data_dir`.
+/// Exports the audit log to `destination` until the future is dropped. Resumes from the cursor file
+/// in `data_dir`, and retries after errors.
 pub async fn run(
     destination: AuditDestination,
     consensus: Consensus,
@@ -39,49 +43,55 @@ pub async fn run(
         AuditDestination::Syslog(_) => "audit-syslog.cursor",
     });
     let target = destination.clone();
-    let kept = disk
+    let stored_cursor = disk
         .read(&cursor, 32)
         .ok()
         .flatten()
         .and_then(|bytes| String::from_utf8(bytes).ok()?.parse().ok());
 
-    // In memory too: a data directory without room must not make the same entries leave again and
-    // again.
-    let sent = Arc::new(AtomicU64::new(kept.unwrap_or(0)));
-    let step = move || copy(&target, consensus.tables(), &sent, disk.as_ref(), &cursor);
-    let mut is_away = false;
-    while let Ok(copied) = tokio::task::spawn_blocking(step.clone()).await {
-        match &copied {
-            Err(error) if !is_away => {
+    // Track the position in memory too. Otherwise the same entries would be exported again and
+    // again while the disk is too full to write the cursor file.
+    let last_exported = Arc::new(AtomicU64::new(stored_cursor.unwrap_or(0)));
+    let export_step =
+        move || copy(&target, consensus.tables(), &last_exported, disk.as_ref(), &cursor);
+
+    let mut was_failing = false;
+    while let Ok(result) = tokio::task::spawn_blocking(export_step.clone()).await {
+        // Log only the first failure and the recovery, not every retry.
+        match &result {
+            Err(error) if !was_failing => {
                 let (AuditDestination::File(path) | AuditDestination::Syslog(path)) = &destination;
                 let error = explain_write_error(path.parent().unwrap_or(path), error);
                 tracing::error!(?destination, %error, "the audit log is not copied; trying again")
             }
-            Ok(_) if is_away => tracing::info!(?destination, "the audit log is copied again"),
+            Ok(_) if was_failing => tracing::info!(?destination, "the audit log is copied again"),
             Ok(_) | Err(_) => {}
         }
 
-        is_away = copied.is_err();
-        if !matches!(copied, Ok(ENTRIES_MAX)) {
+        was_failing = result.is_err();
+
+        // A full batch means that more entries may be waiting.
+        if !matches!(result, Ok(ENTRIES_MAX)) {
             tokio::time::sleep(PAUSE).await;
         }
     }
 }
 
-/// Sends the entries behind number `sent`, and keeps the new number in `cursor`; how many those
-/// were.
+/// Exports one batch of the audit entries after the number `last_exported`. Then advances that
+/// number, in memory and in the file `cursor`. Returns how many entries were exported.
 fn copy(
     destination: &AuditDestination,
-    state: &Tables,
-    sent: &AtomicU64,
+    tables: &Tables,
+    last_exported: &AtomicU64,
     disk: &dyn Disk,
     cursor: &Path,
 ) -> io::Result<usize> {
-    let after = sent.load(Ordering::Relaxed);
+    let after = last_exported.load(Ordering::Relaxed);
     let entries =
-        state.audit(Some(after), None, ENTRIES_MAX, &|_| true).map_err(io::Error::other)?.entries;
+        tables.audit(Some(after), None, ENTRIES_MAX, &|_| true).map_err(io::Error::other)?.entries;
     let Some(last) = entries.last() else { return Ok(0) };
-    send(destination, &entries.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>()?)?;
+    let lines = entries.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>()?;
+    send(destination, &lines)?;
 
     if after > 0 && entries[0].number > after + 1 {
         tracing::error!(
@@ -91,23 +101,24 @@ fn copy(
         );
     }
 
-    sent.store(last.number, Ordering::Relaxed);
+    last_exported.store(last.number, Ordering::Relaxed);
     disk.replace(cursor, last.number.to_string().as_bytes())?;
     Ok(entries.len())
 }
 
+/// Appends `lines` to the destination file and syncs it, or sends each line as a syslog datagram.
 fn send(destination: &AuditDestination, lines: &[String]) -> io::Result<()> {
     match destination {
         AuditDestination::File(path) => {
             let mut file =
                 std::fs::File::options().append(true).create(true).mode(0o640).open(path)?;
-            let before = file.metadata()?.len();
+            let previous_len = file.metadata()?.len();
             let written = file
                 .write_all((lines.join("\n") + "\n").as_bytes())
                 .and_then(|()| file.sync_data());
 
-            // Half a line would spoil the next one, too.
-            written.inspect_err(|_| drop(file.set_len(before)))
+            // Undo a partial write, because half a line would corrupt the next line too.
+            written.inspect_err(|_| drop(file.set_len(previous_len)))
         }
         AuditDestination::Syslog(path) => {
             let socket = UnixDatagram::unbound()?;

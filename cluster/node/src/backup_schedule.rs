@@ -1,19 +1,19 @@
-//! Backups that a master makes by itself, into a directory of its own, of which the newest few
-//! stay.
+//! Periodic backups. A master writes them into its own backup directory and retains only the newest
+//! few.
 //!
 //! ```text
-//!   <backup_dir>/saltern-<cluster>-<revision, 20 digits>.archive      whole ones, by age
-//!   <backup_dir>/saltern-<cluster>-<revision>-lacks-<N>.archive       the same without the files of N environments
-//!   <backup_dir>/.saltern-….part                                      one under way, or left by a crash
+//!   saltern-<cluster>-<revision, 20 digits>.archive   a complete backup; names sort by age
+//!   saltern-<cluster>-<revision>-lacks-<N>.archive    the same, minus the files of N environments
+//!   .saltern-….part                                   being written, or left by a crash
 //! ```
 //!
-//! **Invariants.** A file has its name only once it is whole and on the disk. An older one is
-//! removed only after a newer one has its name, and only files that are named like ours. A master
-//! that cannot confirm that it is current writes nothing: a backup never holds less than what was
-//! acknowledged when it began.
+//! A backup gets its final name only when it is complete and synced. An older backup is removed
+//! only after a newer one has its final name, and files with other names are never removed. A
+//! master writes no backup unless it can confirm that it is current, so a backup contains
+//! everything that was acknowledged when it began.
 //!
-//! Every master that has a `backup_dir` writes its own: nothing here depends on who leads, so that
-//! one which is named in one configuration goes on through every election.
+//! Every master that has a `backup_dir` writes its own backups, whether it is the leader or not.
+//! Backups that are configured on a single master therefore continue across elections.
 
 use crate::node::Node;
 use parking_lot::Mutex;
@@ -33,23 +33,24 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long it may take to make sure that this master is current.
+/// The maximum time to wait for a majority to confirm that this master is current before a backup.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause before a backup that failed is tried again, if the plan does not say sooner.
+/// The pause before a failed backup is retried, unless the regular interval is shorter.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// What names of whole ones end with.
+/// The file name suffix of finished backups.
 const SUFFIX: &str = ".archive";
 
-/// What stands in a name before the number of environments whose files are not in the backup.
+/// The marker in a backup's file name that precedes the number of environments whose files are
+/// missing from the backup.
 const LACKS: &str = "-lacks-";
 
-/// What operators are told of such a one.
+/// The status message for a backup that lacks the files of an environment.
 const LACKS_FILES: &str = "it was written without the files of an environment, \
                            which are lost or corrupt: see `saltern doctor`";
 
-/// Why a scheduled backup was not made.
+/// The reason why a scheduled backup failed.
 #[derive(Debug, thiserror::Error)]
 enum BackupError {
     #[error("{path}: {source}")]
@@ -74,7 +75,7 @@ impl BackupError {
     }
 }
 
-/// The backups of this master. Clones share what they came to.
+/// A handle to this master's periodic backups. Clones share the same record of results.
 #[derive(Clone)]
 pub struct BackupSchedule {
     plan: BackupPlan,
@@ -82,59 +83,66 @@ pub struct BackupSchedule {
     came_to: Arc<Mutex<CameTo>>,
 }
 
-/// What the backups of this process came to.
+/// The results of the scheduled backups since this process started.
 #[derive(Debug, Default)]
 struct CameTo {
+    /// The last backup that was written.
     newest: Option<Written>,
+    /// The monotonic time at which the last backup was finished.
     finished: Option<Duration>,
+    /// The error of the last attempt, or a warning that the last backup is incomplete.
     failure: Option<String>,
     made: u64,
     failed: u64,
 }
 
 impl BackupSchedule {
-    /// Makes backups as `plan` says until the node stops.
+    /// Spawns a task that makes backups according to `plan` until `node` stops. Returns a handle
+    /// for reading the results.
     pub fn start(plan: BackupPlan, node: &Node) -> Self {
         let schedule = Self { plan, clock: Arc::clone(&node.io.clock), came_to: Arc::default() };
-        let working = schedule.clone();
+        let worker = schedule.clone();
 
         let stop = node.stopping().clone();
         let files = node.files.clone();
         let credentials = Arc::clone(&node.credentials);
         node.tasks().spawn(async move {
             tokio::select! {
-                () = working.make_all(files, credentials) => {}
+                () = worker.make_all(files, credentials) => {}
                 () = stop.cancelled() => {}
             }
         });
         schedule
     }
 
+    /// Makes a backup at every interval of the plan and records each result. Retries sooner after a
+    /// failure. Never returns.
     async fn make_all(&self, files: Files, credentials: Arc<Credentials>) {
-        // One that an earlier process wrote counts: a master that restarts often does not write
-        // more often.
+        // Count the interval from the newest existing backup, so that frequent restarts do not
+        // cause more frequent backups.
         let age = newest(&self.plan.dir, credentials.cluster)
             .ok()
             .flatten()
-            .map(|found| self.age(found.modified));
+            .map(|backup| self.age(backup.modified));
         tokio::time::sleep(self.plan.every.saturating_sub(age.unwrap_or(Duration::MAX))).await;
 
         loop {
             let pause = match self.make(&files, &credentials).await {
                 Ok(written) => {
                     tracing::info!(revision = %written.revision, bytes = written.bytes, "made a backup");
-                    let mut came_to = self.came_to.lock();
-                    let lacked = came_to
+                    let mut results = self.came_to.lock();
+                    let previously_missing = results
                         .newest
                         .replace(written)
-                        .map_or(0, |before| before.environments_lacking);
-                    came_to.finished = Some(self.clock.monotonic());
-                    came_to.failure =
+                        .map_or(0, |previous| previous.environments_lacking);
+                    results.finished = Some(self.clock.monotonic());
+                    results.failure =
                         (written.environments_lacking > 0).then(|| LACKS_FILES.into());
-                    came_to.made += 1;
+                    results.made += 1;
 
-                    // A corrupt repository is usually fetched anew by then.
-                    if written.environments_lacking > lacked {
+                    // If more environments are missing than last time, retry soon. A corrupt
+                    // repository has usually been fetched again by then.
+                    if written.environments_lacking > previously_missing {
                         self.plan.every.min(RETRY_AFTER)
                     } else {
                         self.plan.every
@@ -143,9 +151,9 @@ impl BackupSchedule {
                 Err(error) => {
                     let error = error.explain(&self.plan.dir);
                     tracing::error!(%error, dir = %self.plan.dir.display(), "a backup was not made; trying again");
-                    let mut came_to = self.came_to.lock();
-                    came_to.failure = Some(error);
-                    came_to.failed += 1;
+                    let mut results = self.came_to.lock();
+                    results.failure = Some(error);
+                    results.failed += 1;
                     self.plan.every.min(RETRY_AFTER)
                 }
             };
@@ -154,6 +162,7 @@ impl BackupSchedule {
         }
     }
 
+    /// Confirms that this master is current, and then writes one backup on a disk thread.
     async fn make(
         &self,
         files: &Files,
@@ -170,111 +179,130 @@ impl BackupSchedule {
             .map_err(BackupError::Ended)?
     }
 
-    /// What the backups came to, for operators.
+    /// Returns the status of the backups of `cluster` for operators. It combines the contents of
+    /// the backup directory with the results of this process.
     pub fn status(&self, cluster: ClusterId) -> BackupStatus {
-        let (found, kept) = match kept(&self.plan.dir, cluster) {
+        let (backup, kept) = match kept(&self.plan.dir, cluster) {
             Ok(names) => (newest(&self.plan.dir, cluster).ok().flatten(), names.len() as u64),
             Err(_) => (None, 0),
         };
 
-        let came_to = self.came_to.lock();
-        let age = came_to.finished.map(|at| self.clock.monotonic().saturating_sub(at));
-        let age = age.or_else(|| found.as_ref().map(|found| self.age(found.modified)));
+        let results = self.came_to.lock();
+        let age = results.finished.map(|at| self.clock.monotonic().saturating_sub(at));
+        let age = age.or_else(|| backup.as_ref().map(|backup| self.age(backup.modified)));
         BackupStatus {
             dir: self.plan.dir.display().to_string(),
-            newest: found.as_ref().map(|found| found.name.clone()),
-            revision: came_to.newest.map(|written| written.revision),
-            time: came_to.newest.map(|written| written.time),
-            bytes: found.map_or(0, |found| found.bytes),
+            newest: backup.as_ref().map(|backup| backup.name.clone()),
+            revision: results.newest.map(|written| written.revision),
+            time: results.newest.map(|written| written.time),
+            bytes: backup.map_or(0, |backup| backup.bytes),
             age_seconds: age.map(|age| age.as_secs()),
             kept,
-            failure: came_to.failure.clone(),
+            failure: results.failure.clone(),
         }
     }
 
-    /// How many were made and how many failed, since this process started.
+    /// Returns the number of successful backups and the number of failed ones since this process
+    /// started.
     pub fn outcomes(&self) -> (u64, u64) {
-        let came_to = self.came_to.lock();
-        (came_to.made, came_to.failed)
+        let results = self.came_to.lock();
+        (results.made, results.failed)
     }
 
-    /// How old a file is by this machine's clock.
+    /// Returns the age of a file with the given modification time, by this machine's wall clock.
     fn age(&self, modified_unix_seconds: i64) -> Duration {
         let now = Duration::from_micros(self.clock.wall_unix_micros());
         now.saturating_sub(Duration::from_secs(u64::try_from(modified_unix_seconds).unwrap_or(0)))
     }
 }
 
-/// Writes one backup, gives it its name, and removes the oldest ones that are too many.
+/// Writes one backup to a temporary file, syncs it, and renames it to its final name. Then removes
+/// the old backups that `plan` does not retain.
 fn make_one(
     plan: &BackupPlan,
     files: &Files,
     credentials: &Credentials,
 ) -> Result<Written, BackupError> {
-    let at = |path: &Path| {
+    let file_error = |path: &Path| {
         let path = path.to_path_buf();
         move |source| BackupError::File { path, source }
     };
-    std::fs::create_dir_all(&plan.dir).map_err(at(&plan.dir))?;
-    let part = plan.dir.join(format!(".saltern-{}.part", credentials.name));
+
+    // Write the archive to a temporary file that only the owner can read.
+    std::fs::create_dir_all(&plan.dir).map_err(file_error(&plan.dir))?;
+    let temp_path = plan.dir.join(format!(".saltern-{}.part", credentials.name));
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
 
-    let mut file = options.open(&part).map_err(at(&part))?;
-    let mut failed = None;
-    let written = write(files, credentials, &mut |piece| match file.write_all(&piece) {
+    let mut file = options.open(&temp_path).map_err(file_error(&temp_path))?;
+    let mut write_error = None;
+    let written = write(files, credentials, &mut |chunk| match file.write_all(&chunk) {
         Ok(()) => ControlFlow::Continue(()),
         Err(error) => {
-            failed = Some(error);
+            write_error = Some(error);
             ControlFlow::Break(())
         }
     });
 
-    if let Some(error) = failed {
-        // What is there of it is of no use; the next one overwrites it if it stays.
-        let _ = std::fs::remove_file(&part);
-        return Err(at(&part)(error));
+    if let Some(error) = write_error {
+        // The partial file is useless. If it cannot be removed, the next backup overwrites it.
+        let _ = std::fs::remove_file(&temp_path);
+        return Err(file_error(&temp_path)(error));
     }
 
-    let written = written.inspect_err(|_| drop(std::fs::remove_file(&part)))?;
-    file.sync_all().map_err(at(&part))?;
+    let written = written.inspect_err(|_| drop(std::fs::remove_file(&temp_path)))?;
+
+    // Make the content durable first, and then the final name.
+    file.sync_all().map_err(file_error(&temp_path))?;
     let path =
         plan.dir.join(name(credentials.cluster, written.revision, written.environments_lacking));
-    std::fs::rename(&part, &path).map_err(at(&path))?;
-    File::open(&plan.dir).and_then(|dir| dir.sync_all()).map_err(at(&plan.dir))?;
-    let names = kept(&plan.dir, credentials.cluster).map_err(at(&plan.dir))?;
+    std::fs::rename(&temp_path, &path).map_err(file_error(&path))?;
+    File::open(&plan.dir).and_then(|dir| dir.sync_all()).map_err(file_error(&plan.dir))?;
+
+    // Only now is it safe to remove older backups.
+    let names = kept(&plan.dir, credentials.cluster).map_err(file_error(&plan.dir))?;
     for name in outdated(&names, plan.keep) {
         let old = plan.dir.join(name);
-        std::fs::remove_file(&old).map_err(at(&old))?;
+        std::fs::remove_file(&old).map_err(file_error(&old))?;
     }
 
     Ok(written)
 }
 
-/// Those of `names` before the newest `keep`. One that lacks less than every newer one stays: it
-/// may have a last copy.
+/// Returns the backups to remove, given `names` sorted from oldest to newest. These are all but the
+/// newest `keep`.
+///
+/// An old backup is retained if it lacks fewer environments than every newer one, because it may
+/// hold the last copy of some files.
 fn outdated(names: &[String], keep: usize) -> impl Iterator<Item = &String> {
-    let lacking = |name: &str| parse(name).map(|(_, lacking)| lacking);
+    let missing_count = |name: &str| parse(name).map(|(_, missing_count)| missing_count);
     let old = names.iter().enumerate().take(names.len().saturating_sub(keep));
-    old.filter(move |(at, name)| {
-        names[at + 1..].iter().any(|newer| lacking(newer) <= lacking(name))
+    old.filter(move |(index, name)| {
+        names[index + 1..].iter().any(|newer| missing_count(newer) <= missing_count(name))
     })
     .map(|(_, name)| name)
 }
 
-fn name(cluster: ClusterId, revision: LogIndex, lacking: u64) -> String {
-    let lacks = if lacking > 0 { format!("{LACKS}{lacking}") } else { String::new() };
-    format!("saltern-{cluster}-{:020}{lacks}{SUFFIX}", revision.0)
+/// Returns the file name for a backup at `revision` that lacks the files of `missing_environments`
+/// environments.
+fn name(cluster: ClusterId, revision: LogIndex, missing_environments: u64) -> String {
+    let marker = if missing_environments > 0 {
+        format!("{LACKS}{missing_environments}")
+    } else {
+        String::new()
+    };
+    format!("saltern-{cluster}-{:020}{marker}{SUFFIX}", revision.0)
 }
 
-/// A name up to its revision, and how many environments the backup lacks.
+/// Splits a backup's file name into the part up to and including the revision, and the number of
+/// environments that the backup lacks. Returns `None` for a name of another form.
 fn parse(name: &str) -> Option<(&str, u64)> {
     let stem = name.strip_suffix(SUFFIX)?;
-    let (stem, lacking) = stem.split_once(LACKS).unwrap_or((stem, "0"));
-    Some((stem, lacking.parse().ok()?))
+    let (stem, missing_count) = stem.split_once(LACKS).unwrap_or((stem, "0"));
+    Some((stem, missing_count.parse().ok()?))
 }
 
-/// Names of the backups of `cluster` in `dir`, oldest first.
+/// Returns the file names of the backups of `cluster` in `dir`, oldest first.
 fn kept(dir: &Path, cluster: ClusterId) -> std::io::Result<Vec<String>> {
     let prefix = format!("saltern-{cluster}-");
     let mut names = Vec::new();
@@ -292,14 +320,15 @@ fn kept(dir: &Path, cluster: ClusterId) -> std::io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// A backup in the directory.
+/// The name and metadata of a backup file in the backup directory.
 struct Found {
     name: String,
     bytes: u64,
-    /// Unix time.
+    /// The modification time, in Unix seconds.
     modified: i64,
 }
 
+/// Returns the newest backup of `cluster` in `dir`, or `None` if there is none.
 fn newest(dir: &Path, cluster: ClusterId) -> std::io::Result<Option<Found>> {
     let Some(name) = kept(dir, cluster)?.pop() else { return Ok(None) };
     let metadata = std::fs::metadata(dir.join(&name))?;

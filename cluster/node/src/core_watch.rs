@@ -1,17 +1,20 @@
-//! What a master writes into its log about leadership and quorum.
+//! Logs changes of leadership and quorum.
 
 use saltern_consensus::handle::Consensus;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// How often the Raft core is looked at: a dead one is silent.
+/// The interval for polling the Raft core. Polling is needed because a dead core sends no
+/// notifications.
 const CORE_WATCH_EVERY: Duration = saltern_consensus::period::IDLE;
 
-/// Says who leads whenever that changes, when contact to a majority is lost and found, and when the
-/// Raft core has stopped; the node's owner ends the process for the last.
+/// Logs each change of leader and each loss of contact with a majority, until `stop` is cancelled.
+///
+/// If the Raft core stops, logs that and returns. The owner of the node is responsible for ending
+/// the process.
 pub(crate) async fn watch_core(consensus: Consensus, stop: CancellationToken) {
     let mut leader_changes = consensus.group().leader_changes();
-    let mut before = None;
+    let mut previous = None;
     loop {
         tokio::select! {
             Ok(()) = leader_changes.changed() => {}
@@ -27,27 +30,28 @@ pub(crate) async fn watch_core(consensus: Consensus, stop: CancellationToken) {
         }
 
         let quorum = consensus.quorum();
-        let now = (quorum.fresh, quorum.leader, quorum.term);
-        if before == Some(now) {
+        let current = (quorum.fresh, quorum.leader, quorum.term);
+        if previous == Some(current) {
             continue;
         }
 
         match quorum.leader {
-            // What is new is how old its copy is.
+            // The leader and the term are unchanged. Only the freshness of this master's data
+            // differs.
             Some(_)
-                if before.is_some_and(|(_, leader, term)| {
+                if previous.is_some_and(|(_, leader, term)| {
                     (leader, term) == (quorum.leader, quorum.term)
                 }) => {}
             Some(leader) if leader == consensus.id() => {
                 tracing::info!(term = quorum.term, "this master leads")
             }
             Some(leader) => tracing::info!(%leader, term = quorum.term, "another master leads"),
-            None if before.is_some_and(|(fresh, ..)| fresh) && !quorum.fresh => {
+            None if previous.is_some_and(|(fresh, ..)| fresh) && !quorum.fresh => {
                 tracing::warn!("no contact to a majority: writes are refused, reads may be old");
             }
             None => {}
         }
 
-        before = Some(now);
+        previous = Some(current);
     }
 }

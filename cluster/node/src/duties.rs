@@ -1,10 +1,10 @@
-//! What a master does by itself: it looks after the other masters' clocks and health, and, while it
-//! leads, lets time pass and brings the group to what the master list wants
-//! ([`saltern_members::membership`]).
+//! The background tasks that every master runs. Each master probes the clocks and health of the
+//! other masters. The leader also advances logical time and brings the Raft group in line with the
+//! master list ([`saltern_members::membership`]).
 //!
-//! Every duty is a sweep: it compares what is with what should be and does one harmless step. A
-//! step that fails, or is done by a leader that was deposed meanwhile, is done again by the next
-//! sweep.
+//! Every task is a periodic sweep. It compares the actual state with the desired one and takes one
+//! step that is safe to repeat. If a step fails, or the leader is deposed while taking it, the next
+//! sweep takes it again.
 
 use saltern_consensus::handle::{Consensus, Probed, ProposeRequest};
 use saltern_consensus::mesh::message::{Channel, Request, Response};
@@ -21,28 +21,32 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Pause between two probes of every other master.
+/// The interval between two rounds of probes of the other masters.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 
-/// Pause between probes of a fresh process, whose leader waits for clocks.
+/// The shorter interval between probes just after start-up, or while a master is new. A new leader
+/// waits for the clock readings that probes provide.
 const PROBE_EVERY_FRESH: Duration = Duration::from_millis(100);
 
-/// Fresh probes after a start.
+/// The number of rounds of probes after start-up that use the shorter interval.
 const PROBES_FRESH: u32 = 20;
 
-/// A probe that takes longer says that the master is not reachable.
+/// The time after which a master that has not responded to a probe counts as unreachable.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Pause between two ticks while jobs are open: acceptance ends within so much of its deadline.
+/// The interval between two tick entries while jobs are open. A job stops accepting minions at most
+/// this long after its deadline.
 const TICK_OPEN: Duration = Duration::from_secs(1);
 
-/// What is due for so long is not waiting for the next idle tick: one tick did not end all of it.
+/// The time after which pending expiry work counts as overdue. It is longer than the interval
+/// between idle ticks, so overdue work means that one tick could not handle everything.
 const OVERDUE: Duration = Duration::from_secs(75);
 
-/// Sweeps between two ticks while nothing is open: retention is not urgent.
+/// The number of tick intervals between two tick entries while no job is open. Idle ticks only
+/// enforce retention, which is not urgent.
 const TICK_IDLE_SWEEPS: u32 = 60;
 
-/// Starts the duties.
+/// Spawns a master's background tasks on `tasks`. They run until `stop` is cancelled.
 pub fn start(
     consensus: &Consensus,
     files: &Files,
@@ -69,13 +73,16 @@ pub fn start(
     tasks.spawn(until(stop.clone(), progress::tell(consensus.clone())));
 }
 
-async fn until(stop: CancellationToken, duty: impl Future<Output = ()>) {
+/// Runs `task` until it finishes or `stop` is cancelled.
+async fn until(stop: CancellationToken, task: impl Future<Output = ()>) {
     tokio::select! {
-        () = duty => {}
+        () = task => {}
         () = stop.cancelled() => {}
     }
 }
 
+/// Probes all other masters concurrently, in rounds, and compares the clocks after each round.
+/// Never returns.
 async fn probe_all(consensus: Consensus, credentials: Arc<Credentials>) {
     let mut round: u32 = 0;
     loop {
@@ -96,10 +103,10 @@ async fn probe_all(consensus: Consensus, credentials: Arc<Credentials>) {
     }
 }
 
-/// The pause between two rounds of probes; short while there is a master that is hardly known: it
-/// may be waiting for a vote.
+/// Waits between two rounds of probes. The wait is cut short while any master has only a few
+/// latency samples, because it may be waiting for them to become a voter.
 async fn rest(consensus: &Consensus) {
-    let has_new = || {
+    let has_new_master = || {
         consensus
             .mesh()
             .listed()
@@ -108,20 +115,24 @@ async fn rest(consensus: &Consensus) {
     };
 
     for _ in 0..PROBE_EVERY.as_millis() / period::IDLE.as_millis() {
-        if has_new() {
-            return consensus.next_period(PROBE_EVERY_FRESH).await;
+        if has_new_master() {
+            consensus.next_period(PROBE_EVERY_FRESH).await;
+            return;
         }
         consensus.next_period(period::IDLE).await;
     }
 }
 
+/// Probes the master `id` once, and records its reachability, round-trip time, clock and reported
+/// status.
 async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
-    let before = consensus.clock().monotonic();
+    let sent_at = consensus.clock().monotonic();
 
-    // On the connection of heartbeats and votes: it is theirs whose round trip decides, and it
-    // stands before an election.
+    // Use the connection that carries heartbeats and votes. Its round trip is the one that matters,
+    // and probing keeps it established before an election needs it.
     let reply = consensus.mesh().ask(id, Channel::Control, &Request::Probe, PROBE_TIMEOUT).await;
-    let after = consensus.clock().monotonic();
+    let received_at = consensus.clock().monotonic();
+
     let probed = match reply {
         Ok(Response::Probe {
             wall_unix_micros,
@@ -139,17 +150,17 @@ async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
             configured: _,
         }) => {
             consensus.signer().handle_lost_share(id, lost_share);
-            let round_trip = after.saturating_sub(before);
+            let round_trip = received_at.saturating_sub(sent_at);
 
-            // The answer was given about half a round trip ago.
-            let middle = cast::saturating::<i128>((before + round_trip / 2).as_micros());
+            // The peer read its clock about half a round trip after the probe was sent.
+            let responded_at_us = cast::saturating::<i128>((sent_at + round_trip / 2).as_micros());
             Probed {
                 reachable: true,
                 round_trip_us: u64::try_from(round_trip.as_micros()).ok(),
                 sessions: Some(sessions),
                 version: Some(version),
                 applied: Some(applied.0),
-                wall_less_monotonic: Some(i128::from(wall_unix_micros) - middle),
+                wall_less_monotonic: Some(i128::from(wall_unix_micros) - responded_at_us),
                 time,
                 room: room.map(|room| *room),
                 level: Some(level),
@@ -159,6 +170,7 @@ async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
                 secret,
             }
         }
+        // The peer claims that this master was removed, and sends the master list as proof.
         Ok(Response::Expelled(master_list)) => {
             consensus.handle_shown(&master_list, credentials);
             Probed::default()
@@ -169,24 +181,27 @@ async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
     consensus.handle_probe(id, probed);
 }
 
-/// Lets time pass: expiry and retention happen when a tick is applied.
+/// Periodically proposes tick entries while this master is the leader. Applying a tick advances
+/// logical time, which triggers expiry and retention. Never returns.
 async fn tick_all(consensus: Consensus) {
     let mut sweep: u32 = 0;
     loop {
         consensus.next_period(TICK_OPEN).await;
         sweep = sweep.wrapping_add(1);
         let due = consensus.tables().needs_ticks() || sweep.is_multiple_of(TICK_IDLE_SWEEPS);
-        if leads(&consensus) && (due || is_overdue(&consensus)) {
-            if let Err(error) = consensus.propose(ProposeRequest::control(Command::Tick)).await {
-                tracing::debug!(%error, "a tick was not committed; the next one will do");
-            }
+        if leads(&consensus)
+            && (due || is_overdue(&consensus))
+            && let Err(error) = consensus.propose(ProposeRequest::control(Command::Tick)).await
+        {
+            tracing::debug!(%error, "a tick was not committed; the next one will do");
         }
     }
 }
 
-/// Whether something should have ended by now: more was due than one tick ends.
+/// Returns whether expiry work is overdue, which happens when more was due than one tick can
+/// handle.
 fn is_overdue(consensus: &Consensus) -> bool {
-    // Corrupt rows end this master elsewhere.
+    // Ignore read errors here. Corrupt rows stop this master through another path.
     let due = consensus.tables().next_due().ok().flatten();
     due.is_some_and(|due| due.plus(OVERDUE) <= consensus.now())
 }

@@ -1,28 +1,29 @@
-//! Why a master does not start, or cannot go on.
+//! The errors that prevent a master from starting, or that stop a running one.
 
 use saltern_consensus::handle::ProposeError;
 use saltern_consensus::raft::GroupError;
 use saltern_store::StoreError;
 use saltern_wire::io::TransportError;
 
-/// Why a master does not start. One line each.
+/// The reason why a master failed to start. Each message is a single line.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data directory cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// An address cannot be used.
+    /// The master cannot listen on one of its addresses.
     #[error(
         "cannot listen on {0}; is another master running, or the port used by another program?"
     )]
     Listen(#[from] TransportError),
-    /// Stored bytes are not what was written, found while Raft read them.
+    /// Raft found corrupt data while reading the stores.
     #[error("{0}")]
     Corrupt(String),
-    /// Raft does not start.
+    /// The Raft group failed to start.
     #[error(transparent)]
     Group(#[from] GroupError),
-    /// The cluster could not be bootstrapped.
+    /// The bootstrap command was not committed, or a restored or recovered log was not applied in
+    /// time.
     #[error("the cluster could not be bootstrapped: {0}")]
     Found(ProposeError),
     /// The bootstrap command was refused.
@@ -51,13 +52,14 @@ impl StartError {
         }
     }
 
-    /// What is corrupt, if that is why.
+    /// Returns a description of the corruption if corrupt data prevented the start, and `None` for
+    /// any other error.
     pub fn corruption(&self) -> Option<String> {
         match self {
             Self::Store(error @ StoreError::Corrupt { .. }) => Some(error.to_string()),
             Self::Corrupt(cause) => Some(cause.clone()),
-            // The one beside the credentials was verified when it was read: it is the tables' one
-            // that is not valid.
+            // The master list next to the credentials was verified when it was read, so the invalid
+            // one must be in the tables.
             Self::MasterList(_) => Some(self.to_string()),
             Self::Store(_)
             | Self::Listen(_)
@@ -68,22 +70,22 @@ impl StartError {
     }
 }
 
-/// Why a running master cannot go on.
+/// The reason why a running master has to stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NodeError {
-    /// Its Raft core stopped.
+    /// The Raft core stopped.
     #[error("{0}")]
     Core(String),
-    /// Stored bytes are not what was written.
+    /// The stored data is corrupt.
     #[error("{0}")]
     Corrupt(String),
-    /// Something came that only a newer build understands.
+    /// The master received data that only a newer version understands.
     #[error("{0}")]
     Newer(String),
-    /// A write failed: it is unknown what is on the disk.
+    /// A disk write failed, so the contents of the disk are uncertain.
     #[error("{0}")]
     Disk(String),
-    /// It was removed from its cluster.
+    /// The master was removed from its cluster.
     #[error("{0}")]
     Removed(String),
 }

@@ -1,12 +1,13 @@
 //! Puts a master together from the crates below it, and runs its background tasks.
 //!
 //! [`Node`] starts the parts of a master in order and stops them in reverse. Production, the tests
-//! and the simulation all start a master this way, and differ only in the [`Edges`] that they pass.
+//! and the simulation all start a master this way. They differ only in the [`Dependencies`] that
+//! they pass.
 //!
 //! ```text
 //!   node              starts and stops the parts
 //!   service           routes each request from another master to the part that handles it
-//!   duties            the background tasks that every master runs
+//!   background        the background tasks that every master runs
 //!   core_watch        logs changes of leader and quorum
 //!   audit_export      copies the audit log to a file or to syslog
 //!   backup_schedule   makes periodic backups

@@ -1,12 +1,12 @@
-//! A master, put together: its parts are started in the order in which they stand on each other,
-//! and stopped in reverse.
+//! Assembles a master. Its parts start in the order of their dependencies and stop in reverse.
 //!
 //! ```text
-//!   log, state, snapshots  ▶  mesh  ▶  raft group  ▶  mesh server  ▶  truth  ▶  duties
-//!       ▶  presence, inbox, fan-out, sessions  ▶  publishing  ▶  watch, submit      (then, in `main`, HTTP)
+//!   log, tables, snapshots ▶ mesh ▶ Raft group ▶ mesh server ▶ consensus ▶ background tasks
+//!       ▶ presence, inbox, fan-out, sessions ▶ publishing ▶ watch, submit ▶ HTTP (in `main`)
 //! ```
 //!
-//! Everything that differs between production, a test and the simulation comes in as [`Edges`].
+//! Everything that differs between production, tests and the simulation is passed in as
+//! [`Dependencies`].
 
 use crate::core_watch::watch_core;
 use crate::duties;
@@ -54,93 +54,98 @@ use tokio_util::context::TokioContext;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long stopping may take before the process ends anyway: nothing acknowledged depends on an
-/// orderly end.
+/// The maximum time to wait for a master's tasks to stop. Giving up is safe, because no
+/// acknowledged data depends on a clean shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the bootstrap command may take: the only voter elects itself first.
+/// The maximum time for committing the bootstrap command, which includes the only voter electing
+/// itself. It also limits a stall while a recovered log is applied.
 const FOUND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often it is looked at whether this master can go on. Meanwhile the store takes no vote and
-/// no entry already.
+/// The interval between checks for a fatal error. The delay is harmless, because a failed store
+/// already rejects all votes and entries.
 const FAILURE_WATCH_EVERY: Duration = Duration::from_millis(500);
 
-/// What a node needs to know.
+/// The configuration for starting a master.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// Where log, state and snapshots live.
+    /// The directory that contains the log, the tables and the snapshots.
     pub data_dir: PathBuf,
-    /// What it listens on. The API's address is not used here.
+    /// The addresses to listen on. The node itself does not use the API's address.
     pub bind: Endpoints,
     /// Raft's timing and compaction.
     pub group: GroupConfig,
-    /// Whether the cluster's profile decides over the timing once this master knows it.
+    /// Whether the cluster's timing profile overrides the timing in `group`, once this master has
+    /// the cluster's settings.
     pub follows_profile: bool,
     /// The cluster settings that the configuration sets. See [`saltern_members::settings`].
     pub configured_settings: ConfiguredSettings,
-    /// How the room on the disk is watched; not at all on a disk that has no size.
+    /// The settings for monitoring free disk space. `None` disables the monitoring, for a disk
+    /// without a size.
     pub disk_watch: Option<DiskWatch>,
-    /// Its part in drills; the edges are guarded by the same. None in the simulation, which has
-    /// faults of its own.
+    /// The handle for fault drills. The clock and the transports in the node's dependencies must be
+    /// wrapped with the same handle. It is `None` in the simulation, which injects its own faults.
     pub drill: Option<Drill>,
-    /// The newest feature level that it says it knows: that of this build, but where an older one
-    /// is played.
+    /// The newest feature level that this master claims to support. This is the level of the build,
+    /// unless a test simulates an older version.
     pub level: u32,
-    /// How it renders pillar.
+    /// The settings for rendering pillar.
     pub pillar: PillarConfig,
 }
 
-/// How the room on the disk is watched.
+/// The settings for monitoring the free space on the disk of the data directory.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DiskWatch {
-    /// What is to be kept free, in bytes; [`saltern_consensus::space`] says what it is by itself.
+    /// The number of bytes to keep free. `None` selects the default of
+    /// [`saltern_consensus::space`].
     pub reserve_bytes: Option<u64>,
 }
 
-/// Everything that differs between production, a test and the simulation.
+/// The I/O implementations and runtimes of a master. They are all that differs between production,
+/// tests and the simulation.
 pub struct Edges {
-    /// Transport to minions, clock, entropy, small files.
+    /// The transport to minions, the clock, the entropy source and access to small files.
     pub io: Io,
-    /// Transport to other masters.
+    /// The transport to other masters.
     pub mesh: Arc<dyn MeshTransport>,
-    /// Where tables and log are kept.
+    /// The storage engine for the tables and the log.
     pub engine: Arc<dyn Engine>,
-    /// Where revisions of files and pillar are kept.
+    /// The storage for revisions of files and pillar.
     pub repositories: Repositories,
-    /// Who flushes the log.
+    /// The choice of how the log is flushed to disk.
     pub flush: FlushBy,
-    /// Where long disk work runs.
+    /// The executor for blocking disk work.
     pub disk_work: DiskWork,
-    /// Where the Raft group runs, if not where everything else does.
+    /// A separate runtime for the Raft group, or `None` to use the current runtime.
     pub group_on: Option<Handle>,
-    /// Where sessions and publishing run, if not where everything else does.
+    /// A separate runtime for minion sessions and publishing, or `None` to use the current runtime.
     pub sessions_on: Option<Handle>,
-    /// Connections that the transport to minions lets in at one port. Sessions that wait leave by
-    /// it.
+    /// The maximum number of connections that the transport to minions accepts on one port. Standby
+    /// sessions are closed as this limit is approached.
     pub connections_max: u64,
 }
 
 /// A running master. Stop it with [`Node::stop`]; dropping it leaves its tasks to the runtime.
 pub struct Node {
-    /// The replicated truth.
+    /// The handle to the replicated state.
     pub consensus: Consensus,
-    /// Revisions of files and pillar.
+    /// The file server, which holds the revisions of files and pillar.
     pub files: Files,
-    /// The pillars of minions.
+    /// The service that renders the pillar of minions.
     pub pillar: Pillars,
-    /// Who is attached where.
+    /// The record of which minion is attached to which master.
     pub presence: Presence,
-    /// The sessions of this master.
+    /// The sessions of the minions attached to this master.
     pub sessions: Sessions,
-    /// Takes jobs.
+    /// The service through which jobs are submitted.
     pub jobs: Arc<Jobs>,
-    /// Streams of jobs and events.
+    /// The source of job and event streams for clients.
     pub watch: Watch,
-    /// Who this master is.
+    /// This master's identity, certificates and secrets.
     pub credentials: Arc<Credentials>,
-    /// The edges.
+    /// The transport to minions, the clock, the entropy source and access to small files.
     pub io: Io,
-    /// Its part in drills.
+    /// The handle for fault drills, or `None` in the simulation.
     pub drill: Option<Drill>,
     /// The cluster settings that this master's configuration sets.
     pub configured_settings: ConfiguredSettings,
@@ -148,13 +153,20 @@ pub struct Node {
     health: StoreHealth,
     tasks: TaskTracker,
     stop: CancellationToken,
+    /// The token that stops the mesh server and the disk monitor. It is cancelled after the Raft
+    /// group has stopped.
     core_stop: CancellationToken,
     leave: CancellationToken,
 }
 
 impl Node {
-    /// Starts a master. `bootstrap` is the first command of a cluster that this master bootstraps;
-    /// giving it again is harmless.
+    /// Starts all parts of a master, and returns once it accepts minions.
+    ///
+    /// `bootstrap` is the first command of a new cluster, if this master creates one. Passing it
+    /// again on a later start is harmless.
+    ///
+    /// Fails if the data directory is unusable or corrupt, an address cannot be bound, Raft does
+    /// not start, or the bootstrap command is not committed.
     pub async fn start(
         config: NodeConfig,
         edges: Edges,
@@ -165,6 +177,7 @@ impl Node {
         let stop = CancellationToken::new();
         let core_stop = CancellationToken::new();
 
+        // Start the stores, the Raft group and the mesh server.
         let starting = start_group(&config, &edges, &credentials, &tasks, &core_stop);
         let (group, service, mesh, health) = within(edges.group_on.as_ref(), starting).await?;
         let Edges { io, repositories, sessions_on, connections_max, .. } = edges;
@@ -178,6 +191,7 @@ impl Node {
             config.level,
         );
 
+        // Create the services that build on consensus, and let other masters use them.
         let replica: Arc<dyn Replica> = Arc::new(consensus.clone());
         let presence = Presence::new(Arc::clone(&replica), io.clone());
         credentials.keep_in(&io.disk, &config.data_dir);
@@ -198,12 +212,14 @@ impl Node {
             Arc::clone(&credentials),
         );
 
-        let keeping = MasterListFile { disk: Arc::clone(&io.disk), dir: config.data_dir.clone() };
+        // Start the background tasks.
+        let master_list_file =
+            MasterListFile { disk: Arc::clone(&io.disk), dir: config.data_dir.clone() };
         let following = follow_master_list(
             consensus.clone(),
             Arc::clone(&service),
             Arc::clone(&credentials),
-            keeping,
+            master_list_file,
             stop.clone(),
         );
 
@@ -214,11 +230,15 @@ impl Node {
         if let Some(drill) = config.drill.clone() {
             tasks.spawn(drill.follow(stop.clone()));
         }
+
+        // Bring the replicated state up to date after `init`, a restore or a recovery, before any
+        // minion is served.
         if let Some(bootstrap) = bootstrap {
             bootstrap_cluster(&consensus, &credentials.endpoints.mesh, bootstrap).await?;
         }
 
         carried_on(&consensus, &credentials).await?;
+
         if let Some(drill) = config.drill.clone() {
             let consensus = consensus.clone();
             let presence = presence.clone();
@@ -229,6 +249,7 @@ impl Node {
             ));
         }
 
+        // Start tracking attached minions and collecting their returns.
         presence.start(Arc::new(PresenceOverMesh(Arc::clone(&mesh))), &tasks, stop.clone());
         let inbox = inbox::Inbox::start(
             Arc::clone(&replica),
@@ -238,6 +259,7 @@ impl Node {
             &stop,
         );
 
+        // Open the two ports for minions: the fan-out and the sessions.
         let fanout = io.transport.fanout(&config.bind.fanout).await?;
         let identity = (*credentials.identity).clone();
         let publisher =
@@ -245,6 +267,9 @@ impl Node {
         let publisher = SharedPublisher::new(publisher);
         let listener =
             within(sessions_on.as_ref(), io.transport.listen(&config.bind.session)).await?;
+
+        // Apply the cluster settings from the configuration file. The applier also guards the
+        // session port.
         let applier = Applier::new(
             config.configured_settings.clone(),
             Arc::clone(&io.disk),
@@ -253,6 +278,7 @@ impl Node {
         let listener = applier.guard(listener);
         tasks.spawn(stop.clone().run_until_cancelled_owned(applier.run(consensus.clone())));
 
+        // Accept minion sessions and publish jobs to them.
         let parts = Parts {
             replica: Arc::clone(&replica),
             io: io.clone(),
@@ -277,8 +303,8 @@ impl Node {
         };
 
         let sessions = {
-            // What these two spawn, and what that spawns, runs there.
-            let _place = sessions_on.as_ref().map(Handle::enter);
+            // Enter the sessions' runtime, so that all tasks spawned from here run on it.
+            let _runtime_guard = sessions_on.as_ref().map(Handle::enter);
 
             let sessions = Sessions::start(parts, listener, &tasks, stop.clone());
             publish::start(
@@ -292,6 +318,7 @@ impl Node {
             sessions
         };
 
+        // Start the parts that need the sessions.
         service.open(sessions.clone());
         tasks.spawn(drain::follow(consensus.clone(), sessions.clone(), stop.clone()));
         tasks.spawn(promote::follow(consensus.clone(), sessions.clone(), stop.clone()));
@@ -322,23 +349,26 @@ impl Node {
         })
     }
 
-    /// Ends when this master can no longer run, with the reason: its data turned out to be corrupt,
-    /// a write failed, or its Raft core stopped. The first two make the core stop as well and say
-    /// more.
+    /// Waits until this master can no longer run, and returns the reason. The reasons are corrupt
+    /// data, data from a newer version, a failed write, a stopped Raft core, and removal from the
+    /// cluster.
+    ///
+    /// Storage errors also stop the Raft core. They are reported first, because they are more
+    /// specific.
     pub async fn failed(&self) -> NodeError {
         let mut leader_changes = self.consensus.group().leader_changes();
         loop {
-            if let Some(cause) = self.health.cause() {
-                return NodeError::Corrupt(cause);
+            if let Some(reason) = self.health.cause() {
+                return NodeError::Corrupt(reason);
             }
-            if let Some(cause) = self.health.newer() {
-                return NodeError::Newer(cause);
+            if let Some(reason) = self.health.newer() {
+                return NodeError::Newer(reason);
             }
-            if let Some(cause) = self.health.failure() {
-                return NodeError::Disk(cause);
+            if let Some(reason) = self.health.failure() {
+                return NodeError::Disk(reason);
             }
-            if let Some(cause) = self.consensus.group().stopped() {
-                return NodeError::Core(cause);
+            if let Some(reason) = self.consensus.group().stopped() {
+                return NodeError::Core(reason);
             }
             if let Some(Expelled { generation, version }) = self.consensus.expelled() {
                 return NodeError::Removed(removed_words(&self.credentials, generation, version));
@@ -351,11 +381,15 @@ impl Node {
         }
     }
 
-    /// Changes the members, as the API does for an operator. `name` names the write.
+    /// Executes a membership change on this master's own behalf, as the API does for an operator.
+    /// `request_id` makes the write safe to retry.
+    ///
+    /// Fails if the master is unknown, the change is unsafe or conflicts with another one, or there
+    /// is no quorum.
     pub async fn change_members(
         &self,
         request: &MemberRequest,
-        name: RequestId,
+        request_id: RequestId,
     ) -> Result<MemberAnswer, saltern_wire::api::ApiError> {
         MemberAdmin {
             consensus: &self.consensus,
@@ -363,11 +397,14 @@ impl Node {
             presence: &self.presence,
             actor: None,
         }
-        .change(request, name)
+        .change(request, request_id)
         .await
     }
 
-    /// Has another master lead, as the API does for an operator who does not say which.
+    /// Transfers leadership to any suitable voter, as the API does when an operator names no
+    /// target.
+    ///
+    /// Fails if there is no quorum, no voter is suitable, or no new leader appears in time.
     pub async fn hand_over(&self) -> Result<TransferAnswer, saltern_wire::api::ApiError> {
         MemberAdmin {
             consensus: &self.consensus,
@@ -379,33 +416,34 @@ impl Node {
         .await
     }
 
-    /// A token that is cancelled when this master is asked to end in order.
+    /// Returns the token that is cancelled to request a graceful shutdown of this master.
     pub fn asked_to_leave(&self) -> &CancellationToken {
         &self.leave
     }
 
-    /// Makes ready to end: another master leads, the minions are elsewhere, and every pending write
-    /// has an answer. Bounded.
+    /// Prepares for a graceful shutdown: hands over leadership, moves the minions to other masters,
+    /// and waits for pending writes. Each step has a timeout.
     pub async fn leave(&self) {
         drain::leave(&self.consensus, &self.sessions).await;
     }
 
-    /// The data directory.
+    /// Returns the path of the data directory.
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
-    /// The tasks of this master; what serves its API joins them.
+    /// Returns the tracker of this master's tasks. The API server spawns its tasks on it too.
     pub fn tasks(&self) -> &TaskTracker {
         &self.tasks
     }
 
-    /// A token that is cancelled when this master stops.
+    /// Returns the token that is cancelled when this master stops.
     pub fn stopping(&self) -> &CancellationToken {
         &self.stop
     }
 
-    /// Stops everything, last started first.
+    /// Stops all parts of the master in the reverse order of their start, and waits a bounded time
+    /// for their tasks to finish.
     pub async fn stop(self) {
         self.stop.cancel();
         self.consensus.group().stop().await;
@@ -417,7 +455,8 @@ impl Node {
     }
 }
 
-/// What a master says that was removed from its cluster.
+/// Returns the message that a master prints when it exits because it was removed. `generation` and
+/// `version` identify the master list that no longer contains it.
 pub fn removed_words(credentials: &Credentials, generation: u64, version: u64) -> String {
     format!(
         "this master, {} ({}), was removed from its cluster: \
@@ -428,15 +467,19 @@ pub fn removed_words(credentials: &Credentials, generation: u64, version: u64) -
     )
 }
 
-/// Waits for `work`, whose sockets and tasks belong to the runtime `on`, or to this one.
-async fn within<T>(on: Option<&Handle>, work: impl Future<Output = T>) -> T {
-    match on {
-        Some(on) => TokioContext::new(work, on.clone()).await,
+/// Awaits `work` in the context of `runtime`, so that the sockets and tasks which it creates belong
+/// to that runtime. With `None`, uses the current runtime.
+async fn within<T>(runtime: Option<&Handle>, work: impl Future<Output = T>) -> T {
+    match runtime {
+        Some(runtime) => TokioContext::new(work, runtime.clone()).await,
         None => work.await,
     }
 }
 
-/// Opens the stores and starts Raft and the port for other masters.
+/// Opens the stores, starts the Raft group, and starts listening for other masters.
+///
+/// Returns the group, the service that handles requests from other masters, the client for requests
+/// to them, and the health status of the stores.
 async fn start_group(
     config: &NodeConfig,
     edges: &Edges,
@@ -445,32 +488,36 @@ async fn start_group(
     stop: &CancellationToken,
 ) -> Result<(Group, Arc<MasterService>, Arc<Mesh>, StoreHealth), StartError> {
     let engine = Arc::clone(&edges.engine);
-    let Stores { log, state, snapshots, health } =
+    let Stores { log, state: tables, snapshots, health } =
         Stores::open(engine, &config.data_dir, edges.flush)?;
     let snapshots = Arc::new(snapshots);
-    let master_list = newest_master_list(state.master_list(), credentials)?;
-    let answer_on = edges.disk_work.runtime().cloned();
-    let places = edges
+    let master_list = newest_master_list(tables.master_list(), credentials)?;
+
+    // If Raft has its own runtime, urgent mesh traffic runs there and all other traffic elsewhere.
+    let service_runtime = edges.disk_work.runtime().cloned();
+    let runtimes = edges
         .group_on
         .clone()
-        .zip(answer_on.clone())
+        .zip(service_runtime.clone())
         .map(|(urgent, others)| Places { urgent, others });
-    let mesh = Mesh::at(Arc::clone(&edges.mesh), places);
+    let mesh = Mesh::at(Arc::clone(&edges.mesh), runtimes);
     mesh.learn(&master_list);
 
     let machine = Machine::new(
-        state,
+        tables,
         snapshots,
         edges.disk_work.clone(),
         space(config, credentials, tasks, stop)?,
     );
 
+    // Once the tables contain a cluster, its timing profile overrides the configured timing.
     let clock = Arc::clone(&edges.io.clock);
     let mut group = config.group.clone();
     if config.follows_profile && machine.tables().cluster().is_some() {
         group.follow(machine.tables().settings().timing.timing());
     }
 
+    // If Raft fails to start because of corrupt data, report the corruption as the cause.
     let started =
         Group::start(credentials.master, group, Arc::clone(&mesh), log, machine, clock).await;
     let (group, raft) = match (started, health.cause()) {
@@ -478,14 +525,18 @@ async fn start_group(
         (Err(_), Some(cause)) => return Err(StartError::Corrupt(cause)),
         (Err(error), None) => return Err(error.into()),
     };
+
+    // Serve the masters in the master list. Only Raft requests work until the service is completed.
     let service = Arc::new(MasterService::new(raft, config.configured_settings.clone()));
     service.admit(master_list.masters.iter().map(|master| master.id).collect());
-    let answering: Arc<dyn MeshService> = Arc::clone(&service) as Arc<dyn MeshService>;
-    serve(&*edges.mesh, &config.bind.mesh, answering, answer_on, tasks, stop.clone()).await?;
+    let mesh_service: Arc<dyn MeshService> = Arc::clone(&service) as Arc<dyn MeshService>;
+    serve(&*edges.mesh, &config.bind.mesh, mesh_service, service_runtime, tasks, stop.clone())
+        .await?;
     Ok((group, service, mesh, health))
 }
 
-/// Follows the room on the disk.
+/// Starts monitoring the free space on the data directory's disk, and returns the handle to read
+/// it. If monitoring is disabled, the handle reports unlimited space.
 fn space(
     config: &NodeConfig,
     credentials: &Credentials,
@@ -502,37 +553,41 @@ fn space(
     let watched =
         Watched { master: credentials.master, name, dir: dir.clone(), reserve_bytes, quota };
     let watching = Space::watch(watched, stop.clone());
-    let (space, following) =
+    let (space, monitor_task) =
         watching.map_err(|source| StoreError::Directory { path: dir, source })?;
-    tasks.spawn(following);
+    tasks.spawn(monitor_task);
     Ok(space)
 }
 
-/// The truth's master list, or the one this master was bootstrapped or joined with while the truth
-/// is still empty.
+/// Returns the newer of two master lists: the one `stored` in the tables, and the one in the
+/// credentials. The latter is all that a master has while its tables are still empty.
+///
+/// Fails if a signature is invalid.
 fn newest_master_list(
-    held: Option<Signed<MasterList>>,
+    stored: Option<Signed<MasterList>>,
     credentials: &Credentials,
 ) -> Result<MasterList, StartError> {
-    let refuse = |error: &dyn std::fmt::Display| StartError::MasterList(error.to_string());
-    let given = credentials
+    let invalid = |error: &dyn std::fmt::Display| StartError::MasterList(error.to_string());
+    let from_credentials = credentials
         .master_list
         .verify(&credentials.ca)
-        .map_err(|error| refuse(&error))?
+        .map_err(|error| invalid(&error))?
         .into_inner();
 
-    // Tables that were just restored for practice hold the former generation's, which another CA
-    // signed.
-    let is_former = |held: &Signed<MasterList>| {
-        held.peek().is_ok_and(|held| held.generation < given.generation)
+    // After a practice restore, the tables hold the previous generation's master list, which a
+    // different CA signed. Ignore it instead of failing to verify it.
+    let is_older_generation = |stored: &Signed<MasterList>| {
+        stored.peek().is_ok_and(|stored| stored.generation < from_credentials.generation)
     };
-    let Some(held) = held.filter(|held| !is_former(held)) else { return Ok(given) };
-    let held = held.verify(&credentials.ca).map_err(|error| refuse(&error))?.into_inner();
-    Ok(if given.replaces(&held) { given } else { held })
+    let Some(stored) = stored.filter(|stored| !is_older_generation(stored)) else {
+        return Ok(from_credentials);
+    };
+    let stored = stored.verify(&credentials.ca).map_err(|error| invalid(&error))?.into_inner();
+    Ok(if from_credentials.replaces(&stored) { from_credentials } else { stored })
 }
 
-/// Makes this master the first of its cluster and commits the bootstrap command. Both are harmless
-/// to repeat.
+/// Initialises the Raft group with this master as its only voter, and commits the bootstrap
+/// command. Both steps are safe to repeat.
 async fn bootstrap_cluster(
     consensus: &Consensus,
     mesh: &Address,
@@ -552,26 +607,28 @@ async fn bootstrap_cluster(
     committed.applied.map(drop).map_err(|refused| StartError::Refused(refused.to_string()))
 }
 
-/// A master that carries a truth on alone (after a restore or a recovery) serves no client before
-/// its log has said so: until then jobs that are to be cancelled are open, and the master list is
-/// that of masters that are to be fenced.
+/// Waits, after a restore or a recovery, until the tables contain the master list that makes this
+/// master the only one. Returns at once in all other cases.
+///
+/// The master must not serve clients earlier. Until then, the tables still contain open jobs that
+/// must be cancelled and masters that must be fenced.
 async fn carried_on(consensus: &Consensus, credentials: &Credentials) -> Result<(), StartError> {
-    let Ok(given) = credentials.master_list.verify(&credentials.ca) else { return Ok(()) };
-    if !new_cluster::is_alone(&given, credentials.master) {
+    let Ok(expected) = credentials.master_list.verify(&credentials.ca) else { return Ok(()) };
+    if !new_cluster::is_alone(&expected, credentials.master) {
         return Ok(());
     }
 
-    let reached = || {
-        let held = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
-        held.is_some_and(|held| !given.replaces(&held))
+    let is_applied = || {
+        let stored = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
+        stored.is_some_and(|stored| !expected.replaces(&stored))
     };
 
     let mut applied = consensus.applied();
-    while !reached() {
-        // It elects itself and applies what it held, however long that takes; only standing still
-        // is a failure.
-        let moved = tokio::time::timeout(FOUND_TIMEOUT, applied.changed()).await;
-        if !matches!(moved, Ok(Ok(()))) {
+    while !is_applied() {
+        // Electing itself and applying the log may take any amount of time. Only a lack of progress
+        // counts as a failure.
+        let progressed = tokio::time::timeout(FOUND_TIMEOUT, applied.changed()).await;
+        if !matches!(progressed, Ok(Ok(()))) {
             return Err(StartError::Found(ProposeError::Unknown));
         }
     }
@@ -579,38 +636,46 @@ async fn carried_on(consensus: &Consensus, credentials: &Credentials) -> Result<
     Ok(())
 }
 
-/// Where the newest master list is kept outside of the truth: a master whose tables cannot be read
-/// finds its peers by it.
+/// The file next to the credentials that holds a copy of the newest master list. A master whose
+/// tables are unreadable uses it to find its peers.
 struct MasterListFile {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
 }
 
 impl MasterListFile {
+    /// Writes `master_list` to the file, on a disk thread. A failure is only logged.
     async fn keep(&self, consensus: &Consensus, master_list: Signed<MasterList>) {
         let disk = Arc::clone(&self.disk);
         let dir = self.dir.clone();
-        let keep = move || Credentials::keep_master_list(&*disk, &dir, &master_list);
-        let kept = consensus.group().machine().disk_work().run(keep).await.and_then(|kept| kept);
-        if let Err(error) = kept {
+        let write = move || Credentials::keep_master_list(&*disk, &dir, &master_list);
+        let written =
+            consensus.group().machine().disk_work().run(write).await.and_then(|written| written);
+        if let Err(error) = written {
             tracing::warn!(%error, "the newest master list is not kept beside the credentials");
         }
     }
 }
 
-/// Keeps the mesh's addresses and the set of admitted masters those of the newest master list. What
-/// the log replays at the start was applied before this task subscribed, so the table is read
-/// first. An older master list than the known one is passed over: a master that replays a long log
-/// must go on speaking to the masters that send it.
+/// Applies each new master list to the mesh's addresses and to the set of admitted masters, and
+/// saves it next to the credentials. Runs until `stop` is cancelled.
+///
+/// A master list that is older than the known one is ignored. A master that replays a long log must
+/// keep talking to the masters that send that log.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other effect changes the master list")]
 async fn follow_master_list(
     consensus: Consensus,
     service: Arc<MasterService>,
     credentials: Arc<Credentials>,
-    keeping: MasterListFile,
+    master_list_file: MasterListFile,
     stop: CancellationToken,
 ) {
-    let concerns = |effect: &Effect| matches!(effect, Effect::MasterList { .. } | Effect::Replaced);
-    let mut effects = consensus.group().machine().filtered_effects(concerns, 16);
+    let is_relevant =
+        |effect: &Effect| matches!(effect, Effect::MasterList { .. } | Effect::Replaced);
+    let mut effects = consensus.group().machine().filtered_effects(is_relevant, 16);
+
+    // Start with the list in the tables. Entries replayed at start-up were applied before the
+    // subscription, so they produce no effects here.
     let mut known: Option<MasterList> = None;
     let mut newest = consensus.tables().master_list();
     loop {
@@ -621,12 +686,12 @@ async fn follow_master_list(
                 consensus.mesh().learn(&master_list);
                 consensus.handle_master_list(&master_list);
 
-                // The one at hand is the one that was kept before, unless the truth's is the newer
-                // one.
+                // Save the list only if it came from the replicated state. Otherwise it came from
+                // the credentials and is on disk already.
                 if let Some(signed) =
-                    signed.filter(|signed| signed.peek().is_ok_and(|held| held == master_list))
+                    signed.filter(|signed| signed.peek().is_ok_and(|stored| stored == master_list))
                 {
-                    keeping.keep(&consensus, signed).await;
+                    master_list_file.keep(&consensus, signed).await;
                 }
                 known = Some(master_list);
             }
@@ -634,6 +699,8 @@ async fn follow_master_list(
             Err(error) => tracing::error!(%error, "a master list was ignored"),
         }
 
+        // Wait for the next master list. Read the tables if a snapshot replaced them or effects
+        // were missed.
         while newest.is_none() {
             let entry = tokio::select! {
                 entry = effects.recv() => entry,
@@ -655,7 +722,7 @@ async fn follow_master_list(
     }
 }
 
-/// `address` with the port that was asked for, for configurations that bind an interface.
+/// Returns the address at which to listen on `interface` and `port`.
 pub fn bind_address(interface: std::net::IpAddr, port: u16) -> Address {
     Address::new(interface.to_string(), port)
 }

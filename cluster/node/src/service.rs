@@ -1,4 +1,4 @@
-//! What a master answers to other masters: one place that routes each request to the module that
+//! The server side of the mesh. It routes each request from another master to the module that
 //! handles it.
 
 use parking_lot::RwLock;
@@ -26,20 +26,21 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Answers for one master. The truth and presence arrive a little later than the mesh: they stand
-/// on it.
+/// The handler for all requests from other masters. It starts with Raft alone. The other parts are
+/// added later, because they depend on the running mesh.
 pub struct MasterService {
     raft: Arc<RaftService>,
-    /// Masters of the newest master list. They and the members of the group may speak to this one.
+    /// The masters in the newest master list. Only they and the members of the Raft group may send
+    /// requests.
     admitted: RwLock<BTreeSet<MasterId>>,
     above: OnceLock<Above>,
-    /// The sessions of this master, once it has any.
+    /// The minion sessions of this master. They are set once it accepts minions.
     sessions: OnceLock<Sessions>,
     /// The cluster settings that this master's configuration sets.
     configured: ConfiguredSettings,
 }
 
-/// What stands on the mesh, and answers most of what comes over it.
+/// The parts of a master that start after the mesh and handle all requests other than Raft's.
 struct Above {
     consensus: Consensus,
     files: Files,
@@ -49,7 +50,8 @@ struct Above {
 }
 
 impl MasterService {
-    /// Serves Raft only, until [`MasterService::complete`].
+    /// Creates a service that handles only Raft requests until [`MasterService::set_handlers`] is
+    /// called.
     pub fn new(raft: Arc<RaftService>, configured: ConfiguredSettings) -> Self {
         Self {
             raft,
@@ -60,7 +62,8 @@ impl MasterService {
         }
     }
 
-    /// Serves everything from now on.
+    /// Supplies the parts that handle requests other than Raft's. The service handles those
+    /// requests from now on.
     pub fn complete(
         &self,
         consensus: Consensus,
@@ -69,29 +72,35 @@ impl MasterService {
         presence: Presence,
         credentials: Arc<Credentials>,
     ) {
-        // A second completion would be the same truth: there is one a process.
+        // A second call can be ignored, because each process has only one set of these parts.
         let _ = self.above.set(Above { consensus, files, pillar, presence, credentials });
     }
 
-    /// Minions may attach from now on.
+    /// Supplies the minion sessions, so that the service can handle requests that concern attached
+    /// minions.
     pub fn open(&self, sessions: Sessions) {
-        // There is one set of sessions a process.
+        // A second call can be ignored, because each process has only one set of sessions.
         let _ = self.sessions.set(sessions);
     }
 
-    /// Takes a new master list: a peer that is neither in it nor in the group is refused from now
-    /// on.
+    /// Replaces the set of admitted masters with those of a new master list. From now on, a peer is
+    /// refused unless it is in `masters` or in the Raft group.
     pub fn admit(&self, masters: BTreeSet<MasterId>) {
         *self.admitted.write() = masters;
     }
 }
 
-fn or_failed<T>(done: Result<T, impl ToString>, answer: impl FnOnce(T) -> Response) -> Response {
-    done.map_or_else(|error| Response::Failed(error.to_string()), answer)
+/// Converts a handler's result into a response: a success with `to_response`, and an error into
+/// `Response::Failed`.
+fn or_failed<T>(
+    result: Result<T, impl ToString>,
+    to_response: impl FnOnce(T) -> Response,
+) -> Response {
+    result.map_or_else(|error| Response::Failed(error.to_string()), to_response)
 }
 
-/// Commands that only the leader proposes, or that `restore` and `recover` write into their own
-/// log.
+/// Returns whether another master must never forward `command` to the leader. Such commands are
+/// proposed only by the leader itself, or written directly into the log by `restore` and `recover`.
 fn is_never_forwarded(command: &Command) -> bool {
     matches!(
         command,
@@ -107,17 +116,17 @@ fn is_never_forwarded(command: &Command) -> bool {
     )
 }
 
-/// Refuses such a command and notes it in the audit log. Its sender has just lost leadership, or is
-/// hostile.
+/// Refuses a command that the master `from` must not forward, and records that in the audit log.
+/// The sender has either just lost leadership or is hostile.
 async fn refuse_forwarded(consensus: &Consensus, from: MasterId, command: &Command) -> Response {
     let (action, target) = consensus.tables().describe(command);
-    let cause = format!(
+    let reason = format!(
         "the leader takes {action} from no other master: if master {from} goes on asking, \
          remove it"
     );
     let actor = Actor { name: format!("master {from}"), role: Role::Admin, token: None };
-    consensus.note_denied(actor, action, target, cause.clone()).await;
-    let applied = Err(CommandError::Denied(cause));
+    consensus.note_denied(actor, action, target, reason.clone()).await;
+    let applied = Err(CommandError::Denied(reason));
     Response::Proposed(Ok(Proposed {
         revision: consensus.revision(),
         time: consensus.tables().time(),
@@ -132,16 +141,17 @@ impl MeshService for MasterService {
     }
 
     fn hears_out(&self, master: MasterId) -> bool {
-        let Some(above) = self.above.get() else { return false };
-        let masters = above.consensus.tables().masters().unwrap_or_default();
-        // Its successor may have missed the answer; once that one serves, the old key is refused.
+        let Some(handlers) = self.above.get() else { return false };
+        let masters = handlers.consensus.tables().masters().unwrap_or_default();
+        // Admit a replaced master's old key only while its successor is still joining, because the
+        // response to its rejoin request may have been lost.
         let joining = Some(MasterState::Joining);
         masters.iter().any(|joined| joined.replaces == Some(master) && joined.state == joining)
     }
 
     async fn answer(&self, from: MasterId, request: Request) -> Response {
-        // Asked again for every message: a link may be older than the master list that took its
-        // master out.
+        // Check admission for every message, because the connection may be older than the master
+        // list that removed its master.
         if !self.admits(from) && !matches!(request, Request::Rejoin(_)) {
             tracing::warn!(%from, "refused a message of a master that is not in the master list any more");
             return self
@@ -149,6 +159,7 @@ impl MeshService for MasterService {
                 .unwrap_or_else(|| Response::Failed("you are not in the master list".into()));
         }
 
+        // Raft requests work from the start. All others need the rest of the master.
         if let Request::Raft(call) = request {
             return self.raft.answer(from, call).await;
         }
@@ -164,11 +175,12 @@ impl MeshService for MasterService {
                     return refuse_forwarded(consensus, from, &proposal.command).await;
                 }
 
-                // The audit log names the master that the connection proved.
+                // Attribute the proposal to the authenticated peer, whatever it claims, for the
+                // audit log.
                 proposal.by = from;
                 let lane = if bulk { Lane::Bulk } else { Lane::Control };
-                let within = Duration::from_millis(deadline_ms);
-                Response::Proposed(consensus.propose_here(*proposal, lane, within).await)
+                let timeout = Duration::from_millis(deadline_ms);
+                Response::Proposed(consensus.propose_here(*proposal, lane, timeout).await)
             }
             Request::ReadIndex => Response::ReadIndex(consensus.read_index_here().await),
             Request::Probe => Response::Probe {
@@ -252,9 +264,10 @@ impl MeshService for MasterService {
     fn expelled(&self, from: MasterId) -> Option<Response> {
         let Above { consensus, .. } = self.above.get()?;
         let signed = consensus.tables().master_list()?;
-        // One that this master has not heard of yet may be new.
-        let named = signed.peek().ok()?.master(from).is_some();
-        (!named && !self.raft.is_member(from)).then(|| Response::Expelled(Box::new(signed)))
+        // Send the master list as proof of removal only if the peer is in neither the list nor the
+        // Raft group. A group member that is not in this master's list may be new.
+        let is_listed = signed.peek().ok()?.master(from).is_some();
+        (!is_listed && !self.raft.is_member(from)).then(|| Response::Expelled(Box::new(signed)))
     }
 
     async fn replicate(&self, from: MasterId, link: Link) {
@@ -267,8 +280,8 @@ impl MeshService for MasterService {
         }
     }
 
-    fn note_refused(&self, from: MasterId, why: Unfit) {
-        let reason = match why {
+    fn note_refused(&self, from: MasterId, refusal: Unfit) {
+        let reason = match refusal {
             Unfit::Stranger => Reason::MeshStranger,
             Unfit::Malformed => Reason::MeshMalformed,
         };

@@ -1,5 +1,7 @@
-//! Writes the truth of this master, with its usable revisions of files and pillar, as an archive,
-//! piece by piece.
+//! Writing a backup archive.
+//!
+//! An archive contains this master's replicated state and the usable revisions of files and pillar.
+//! It is streamed in pieces, so it never has to fit in memory.
 
 use saltern_consensus::pki::Credentials;
 use saltern_fileserver::Files;
@@ -13,16 +15,16 @@ use saltern_wire::master::MasterRecord;
 use saltern_wire::{LogIndex, LogicalTime};
 use std::ops::ControlFlow;
 
-/// Why an archive was not written to its end.
+/// The reason why an archive was not written completely.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveWriteError {
-    /// The truth cannot be read.
+    /// The replicated tables cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A revision cannot be read.
+    /// A revision of files or pillar cannot be read.
     #[error(transparent)]
     Files(#[from] RepositoryError),
-    /// There is nothing to back up.
+    /// This master has no replicated state yet, so there is nothing to back up.
     #[error("this master has not caught up with its cluster yet: try again, or ask another one")]
     NotBootstrapped,
     /// The receiver stopped reading.
@@ -30,27 +32,33 @@ pub enum ArchiveWriteError {
     Unwanted,
 }
 
-/// What was written.
+/// The summary of an archive that was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Written {
-    /// The point in the log.
+    /// The log index at which the archive was taken.
     pub revision: LogIndex,
-    /// The truth's time at that point.
+    /// The cluster's logical time at that index.
     pub time: LogicalTime,
-    /// Length, in bytes.
+    /// The size of the archive in bytes.
     pub bytes: u64,
-    /// Environments whose current revision is not in it: no master has it, or this one's copy is
-    /// corrupt.
+    /// The number of environments whose current revision is missing from the archive, because no
+    /// master has it or this master's copy is corrupt.
     pub environments_lacking: u64,
 }
 
-/// Writes the truth as it is now to `sink`, a section at a time, and stops when `sink` says so.
-/// Blocks for as long as it takes; entries are applied meanwhile.
+/// Writes the current replicated state and the usable file revisions as an archive, and passes it
+/// to `sink` one section at a time.
+///
+/// Blocks until the archive is complete. The master continues to apply log entries meanwhile.
+///
+/// Fails with `ReceiverGone` if `sink` returns `Break`, with `NotBootstrapped` if this master has
+/// no state yet, and otherwise if the tables or a repository cannot be read.
 pub fn write(
     files: &Files,
     credentials: &Credentials,
     sink: &mut dyn FnMut(Vec<u8>) -> ControlFlow<()>,
 ) -> Result<Written, ArchiveWriteError> {
+    // Take a consistent view of the file revisions and the tables.
     let machine = files.consensus().group().machine();
     let revisions = Export::begin(files);
     let export = machine.snapshots().export(machine.tables())?;
@@ -72,23 +80,27 @@ pub fn write(
         members: master_list.masters.iter().map(member).collect(),
     };
 
+    // Write the header, and then the rows of all tables.
     let mut bytes = 0;
-    let mut pass = |piece: Vec<u8>| {
+    let mut emit = |piece: Vec<u8>| {
         bytes += piece.len() as u64;
         sink(piece)
     };
-    let (mut writer, begin) = Writer::new(&head);
-    if pass(begin).is_break() {
+    let (mut writer, header) = Writer::new(&head);
+    if emit(header).is_break() {
         return Err(ArchiveWriteError::Unwanted);
     }
 
-    let mut row =
+    let mut write_row =
         |table: &'static str, key: &[u8], value: &[u8]| match writer.row(table, key, value) {
-            Some(section) => pass(section),
+            Some(section) => emit(section),
             None => ControlFlow::Continue(()),
         };
 
-    let mut counts = export.rows(&mut row)?.ok_or(ArchiveWriteError::Unwanted)?;
+    let mut counts = export.rows(&mut write_row)?.ok_or(ArchiveWriteError::Unwanted)?;
+
+    // Append the usable revisions of each tree, and count the environments whose current revision
+    // is missing.
     let mut environments_lacking = 0;
     for tree in TreeKind::ALL {
         let usable = export.usable(tree);
@@ -96,22 +108,28 @@ pub fn write(
         for record in machine.tables().environments().iter().filter(|record| record.tree == tree) {
             if usable.contains(&record.current.commit) && !commits.contains(&record.current.commit)
             {
-                tracing::error!(%tree, environment = %record.name, "this archive lacks a current revision that is lost or corrupt");
+                tracing::error!(
+                    %tree,
+                    environment = %record.name,
+                    "this archive lacks a current revision that is lost or corrupt"
+                );
                 environments_lacking += 1;
                 counts.insert("environments_lacking".into(), environments_lacking);
             }
         }
 
         revisions
-            .rows(tree, &commits, &mut row)?
+            .rows(tree, &commits, &mut write_row)?
             .continue_value()
             .ok_or(ArchiveWriteError::Unwanted)?;
         counts.insert(format!("{tree}_revisions"), commits.len() as u64);
     }
 
+    // Finish with the counts and this master's signature.
     let certificate = credentials.certificate.clone();
-    let end = writer.finish(counts, certificate, |seal| Signed::new(seal, &credentials.identity));
-    if pass(end).is_break() {
+    let trailer =
+        writer.finish(counts, certificate, |seal| Signed::new(seal, &credentials.identity));
+    if emit(trailer).is_break() {
         return Err(ArchiveWriteError::Unwanted);
     }
 

@@ -1,18 +1,21 @@
-//! Backups: a whole truth in one file, and a cluster out of one.
+//! Backups of the replicated state, and restoring a cluster from one.
 //!
-//! ```text
-//!   snapshot save ─ GET /v1/snapshot ─▶ archive::write ─ sections ─▶ the operator's file     (nothing of it in memory)
-//!   backup_dir, backup_every ─────────▶ saltern_node ───────────────▶ saltern-CLUSTER-REVISION.archive, the newest few
-//!   saltern-master restore ARCHIVE ───▶ restore: archive + root key ─▶ a data directory of a new cluster with one master
-//! ```
+//! [`archive`] writes all replicated state to a single file. `saltern snapshot save` streams an
+//! archive from `GET /v1/snapshot` to the operator's file, without holding it in memory. With
+//! `backup_dir` and `backup_every`, `saltern_node` periodically writes
+//! `saltern-CLUSTER-REVISION.archive` and retains the newest few. `saltern-master restore` uses
+//! [`restore`] to turn an archive and the root key into the data directory of a new single-master
+//! cluster.
 //!
-//! **Invariants.** An archive is the truth at one point of the log, at which the master that writes
-//! it is known to be current. It holds no secret in the clear; without the root key in the safe no
-//! minion follows what is made of it. A restored cluster has a new id and a higher generation,
-//! under the same CA: minions follow it, and obey nothing of the former cluster any more. Restoring
-//! looks at every byte of the archive before it writes the first one.
+//! **Invariants.** An archive holds the state at one log index, at which the master that writes it
+//! is known to be current. It contains no unencrypted secret. Without the root key, which is stored
+//! offline, minions do not follow a cluster made from it.
 //!
-//! **It refuses** to restore over another master's files, and from an archive that is not whole.
+//! A restored cluster has a new id and a higher generation, under the same CA. Minions follow it
+//! and no longer obey the former cluster.
+//!
+//! A restore verifies the entire archive before it writes anything. It refuses a damaged or
+//! incomplete archive, and does not overwrite another master's files.
 
 pub mod archive;
 pub mod restore;

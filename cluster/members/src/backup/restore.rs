@@ -1,20 +1,21 @@
-//! `saltern-master restore`: a cluster out of an archive and the root key in the safe, on this
-//! machine's disk only.
+//! `saltern-master restore`, which creates a cluster from an archive and the root key. It works
+//! only on the local disk.
 //!
-//! ```text
-//!   every byte of the archive, and the root key ─▶ checked ─▶ `restoring` ─▶ state/ ─▶ log/ (the only voter, the new generation)
-//!       ─▶ credentials, `master.json` last ─▶ `restoring` removed
-//! ```
+//! The steps are:
+//! 1. Verify the whole archive and the root key.
+//! 2. Create the marker file `restoring`.
+//! 3. Write `state/`, then `log/` with this master as the only voter of the new generation.
+//! 4. Write the credentials, with `master.json` last.
+//! 5. Remove the marker.
 //!
-//! **Invariants.** Nothing is written before the archive is known to be whole and to belong to the
-//! root key. A directory with the file `restoring` and without `master.json` holds what an
-//! interrupted restore left: the next one begins anew. The new cluster has an id that was drawn
-//! just now, the former one's CA, and a generation far above its own: two restores of one archive
-//! make two clusters, and minions follow the first that they meet. One that is made for practice
-//! has a CA of its own, and none follows it.
+//! **Invariants.** Nothing is written until the archive is known to be intact and to match the root
+//! key. A directory that has `restoring` but no `master.json` holds the leftovers of an interrupted
+//! restore, and the next restore starts over. Another master's directory is never overwritten.
 //!
-//! **It refuses** another master's directory, an archive that is not whole, and the root key of
-//! another CA.
+//! The new cluster has a new random id, the former cluster's CA, and a far higher generation. Two
+//! restores of one archive therefore create two clusters, and minions follow the first one that
+//! they reach. A practice restore, made without the root key, has its own CA, so no minion follows
+//! it.
 
 use crate::bootstrap::{self, BootstrapError};
 use crate::new_cluster::NewCluster;
@@ -43,61 +44,62 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// There while a restore writes.
+/// The marker file that exists in the data directory while a restore is writing.
 const RESTORING_FILE: &str = "restoring";
 
-/// What an interrupted restore may have left, besides the credentials.
+/// The files and directories that an interrupted restore may have left, besides the credentials.
 const REMAINS: [&str; 5] = [STATE, LOG, SNAPSHOTS, Repositories::DIR, "mark"];
 
-/// Generations that are passed over: each recovery since the archive was written has raised it by
-/// one, and minions follow higher ones only.
+/// The amount by which a restore raises the archive's generation. Each recovery since the backup
+/// has raised the generation by one, and minions follow only a higher one.
 const GENERATIONS_SKIPPED: u64 = 1000;
 
-/// Piece in which an archive is read, in bytes.
+/// The size of the chunks in which an archive is read, in bytes.
 const READ_BYTES: usize = 1024 * 1024;
 
-/// What is to be restored.
+/// The inputs of a restore.
 #[derive(Debug)]
 pub struct RestoreRequest {
-    /// The archive's name, for messages.
+    /// The archive's path, used only in messages.
     pub archive: PathBuf,
-    /// The archive. This process may lack the right to open it by its name.
+    /// The open archive. This process may lack the permission to open it by path.
     pub file: File,
-    /// All of the CA's key, from the safe. Without it the cluster is for practice: it has a CA of
-    /// its own.
+    /// The CA's complete private key, from offline storage. Without it, the restore creates a
+    /// practice cluster with its own CA.
     pub root_key: Option<Share>,
-    /// Further clusters whose minions are to follow, beside the one in the archive and those it
-    /// succeeds.
+    /// Additional clusters whose minions should follow the new one, besides the archived cluster
+    /// and its predecessors.
     pub succeeds: Vec<ClusterId>,
-    /// The generation, if not the one that follows from the archive.
+    /// An explicit generation for the new cluster. By default, it is derived from the archive's
+    /// generation.
     pub generation: Option<u64>,
 }
 
-/// Why nothing was restored.
+/// The reason why a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// A file cannot be read.
+    /// A file cannot be read or written.
     #[error("{path}: {source}")]
     File {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The archive is not whole.
+    /// The archive is damaged or incomplete.
     #[error("{path}: {source}; nothing was written")]
     Archive {
-        /// Which file.
+        /// The archive's path.
         path: PathBuf,
-        /// What is wrong with it, and where.
+        /// The kind and location of the damage.
         source: ArchiveError,
     },
-    /// It is whole, and holds something that this build cannot read.
+    /// The archive is intact, but contains data that this build cannot read.
     #[error("{path} cannot be restored by this version: {cause}; nothing was written")]
     Unreadable {
-        /// Which file.
+        /// The archive's path.
         path: PathBuf,
-        /// What.
+        /// A description of the unreadable data.
         cause: String,
     },
     /// The root key belongs to another cluster.
@@ -106,22 +108,23 @@ pub enum RestoreError {
          bring the root key of that cluster; nothing was written"
     )]
     OtherKey {
-        /// The root key's CA.
+        /// The fingerprint of the root key's CA.
         root_key: String,
-        /// The archive's CA.
+        /// The fingerprint of the archive's CA.
         archive: String,
     },
-    /// A generation that fences no former master.
+    /// The requested generation is not above the archive's, so it would not fence off the former
+    /// masters.
     #[error(
         "generation {wanted} is not above {held}, the one in the archive: minions would not follow"
     )]
     Generation {
-        /// What was asked for.
+        /// The requested generation.
         wanted: u64,
-        /// What it has to be above.
+        /// The archive's generation.
         held: u64,
     },
-    /// The directory is another master's, or cannot be written.
+    /// The data directory belongs to another master, or cannot be written.
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
     /// The tables cannot be written.
@@ -133,14 +136,17 @@ pub enum RestoreError {
     /// The log cannot be written.
     #[error(transparent)]
     ForceNewCluster(#[from] ForceNewClusterError),
-    /// A certificate was not made.
+    /// A certificate could not be created.
     #[error(transparent)]
     Pki(#[from] PkiError),
 }
 
 impl RestoreError {
-    /// sysexits.h: 65 for a file that cannot be trusted, 66 for one that cannot be read, 64 for a
-    /// generation that cannot be, 74 for the disk, 77 for keys, 78 for the directory.
+    /// Returns the process exit code for this error, following sysexits.h.
+    ///
+    /// The codes are 64 for an invalid generation, 65 for an untrustworthy archive, 66 for an
+    /// unreadable file, 70 for a certificate failure, 74 for a disk error, 77 for the wrong root
+    /// key, and 78 for an unusable data directory.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::File { .. } => 66,
@@ -154,24 +160,24 @@ impl RestoreError {
     }
 }
 
-/// What was restored. Its `Display` is what the operator reads.
+/// The result of a successful restore. Its `Display` output is the report for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
-    /// The new cluster.
+    /// The id of the new cluster.
     pub cluster: ClusterId,
-    /// The one that it was restored from.
+    /// The id of the cluster that wrote the archive.
     pub former: ClusterId,
-    /// Its generation.
+    /// The new cluster's generation.
     pub generation: u64,
-    /// Whether it is for practice: no minion follows it.
+    /// Whether this is a practice cluster, which has its own CA and which no minion follows.
     pub practice: bool,
-    /// This master.
+    /// This master's id.
     pub master: MasterId,
-    /// Its name.
+    /// This master's name.
     pub name: String,
-    /// What the archive is.
+    /// The metadata of the verified archive.
     pub archive: Verified,
-    /// What became of files and pillar.
+    /// The revisions of files and pillar that could not be restored.
     pub files: Losses,
     /// The data directory.
     pub data_dir: PathBuf,
@@ -180,6 +186,8 @@ pub struct Restored {
 impl fmt::Display for Restored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = |name: &str| self.archive.end.counts.get(name).copied().unwrap_or(0);
+
+        // Summarise the archive and the new cluster.
         writeln!(
             f,
             "restored        revision {} of {}",
@@ -207,6 +215,7 @@ impl fmt::Display for Restored {
         writeln!(f, "data directory  {}", self.data_dir.display())?;
         writeln!(f)?;
 
+        // Explain the consequences and the operator's next steps.
         if self.practice {
             writeln!(
                 f,
@@ -240,23 +249,28 @@ impl fmt::Display for Restored {
     }
 }
 
-/// Makes a data directory of a new cluster with one master out of an archive.
+/// Creates the data directory of a new single-master cluster from an archive.
+///
+/// Fails without writing anything if the directory is occupied, the archive is damaged, the root
+/// key belongs to another CA, or the generation is too low. After a failure while writing, the
+/// restore can be run again.
 pub fn restore(
     config: &Config,
     request: &RestoreRequest,
     engine: &Arc<dyn Engine>,
     (disk, entropy, clock): (&dyn Disk, &dyn Entropy, &dyn Clock),
 ) -> Result<Restored, RestoreError> {
+    // Check the directory, the archive, the root key and the generation before writing anything.
     let dir = &config.data_dir;
-    let began = require_vacant(disk, dir)?;
+    let was_interrupted = require_vacant(disk, dir)?;
     let archive = verify(request)?;
-    let other = request
+    let foreign_key = request
         .root_key
         .as_ref()
         .map(Share::public_key)
         .filter(|public| *public != archive.head.ca);
-    if let Some(other) = other {
-        let root_key = other.fingerprint().to_string();
+    if let Some(foreign_key) = foreign_key {
+        let root_key = foreign_key.fingerprint().to_string();
         let archive = archive.head.ca.fingerprint().to_string();
         return Err(RestoreError::OtherKey { root_key, archive });
     }
@@ -267,27 +281,33 @@ pub fn restore(
         return Err(RestoreError::Generation { wanted: generation, held: archive.head.generation });
     }
 
-    begin(disk, dir, began)?;
-    let state = import(request, Arc::clone(engine), dir)?;
-    let files = Wanted::of(&state).gather(dir, &[])?;
-    let new_cluster = new_cluster(config, request, &state, &archive, generation, (entropy, clock))?;
+    // Import the tables and the file revisions, and create the new cluster's credentials.
+    begin(disk, dir, was_interrupted)?;
+    let tables = import(request, Arc::clone(engine), dir)?;
+    let files = Wanted::of(&tables).gather(dir, &[])?;
+    let new_cluster =
+        new_cluster(config, request, &tables, &archive, generation, (entropy, clock))?;
     let cluster = new_cluster.cluster;
     let master = new_cluster.master;
     let (credentials, force_new_cluster) = new_cluster.prepare(config, entropy)?;
+
+    // Start a log in which this master is the only voter of the new generation.
     let log: Log<StoredEntry> =
         Log::open(engine.as_ref(), &dir.join(LOG), FlushBy::Thread, StoreHealth::new())?;
-    force_new_cluster::begin(&log, &state)?;
+    force_new_cluster::begin(&log, &tables)?;
 
     force_new_cluster::carry_on(
         &log,
-        &state,
+        &tables,
         master,
         &credentials.endpoints.mesh,
         files.entries(force_new_cluster),
     )?;
 
-    state.flush()?;
-    drop((log, state));
+    tables.flush()?;
+    drop((log, tables));
+
+    // Write the credentials last, and then mark the restore as finished.
     bootstrap::prepare(disk, entropy, config, &credentials, None)?;
     let marker = dir.join(RESTORING_FILE);
     disk.remove(&marker).map_err(|source| RestoreError::File { path: marker, source })?;
@@ -305,11 +325,12 @@ pub fn restore(
     })
 }
 
-/// What the new cluster is.
+/// Assembles the definition of the restored cluster, with a new cluster id, master key and state
+/// secret.
 fn new_cluster(
     config: &Config,
     request: &RestoreRequest,
-    state: &Tables,
+    tables: &Tables,
     archive: &Verified,
     generation: u64,
     (entropy, clock): (&dyn Entropy, &dyn Clock),
@@ -317,69 +338,81 @@ fn new_cluster(
     let cluster = ClusterId::from_bytes(draw(entropy));
     let unreadable =
         |cause: String| RestoreError::Unreadable { path: request.archive.clone(), cause };
-    let held = state.master_list().ok_or_else(|| unreadable("it holds no master list".into()))?;
-    let held =
-        held.verify(&archive.head.ca).map_err(|error| unreadable(error.to_string()))?.into_inner();
+    let stored =
+        tables.master_list().ok_or_else(|| unreadable("it holds no master list".into()))?;
+    let stored = stored
+        .verify(&archive.head.ca)
+        .map_err(|error| unreadable(error.to_string()))?
+        .into_inner();
+
+    // Minions of the archived cluster, of its predecessors and of any requested cluster will
+    // follow.
     let mut succeeds = vec![archive.head.cluster];
-    for further in request.succeeds.iter().chain(&held.succeeds) {
-        if !succeeds.contains(further) {
-            succeeds.push(*further);
+    for predecessor in request.succeeds.iter().chain(&stored.succeeds) {
+        if !succeeds.contains(predecessor) {
+            succeeds.push(*predecessor);
         }
     }
 
-    let practice = || Share::whole(&Zeroizing::new(draw(entropy)));
-    let authority = Authority::new(cluster, request.root_key.clone().unwrap_or_else(practice));
-    let sharing = state.ca_custody()?.map_or(1, |held| held.next_number());
+    // Without the root key, the cluster gets a new CA and is only for practice.
+    let generate_practice_key = || Share::whole(&Zeroizing::new(draw(entropy)));
+    let authority =
+        Authority::new(cluster, request.root_key.clone().unwrap_or_else(generate_practice_key));
+    let sharing = tables.ca_custody()?.map_or(1, |stored| stored.next_number());
     Ok(NewCluster {
         cluster,
         succeeds,
         generation,
-        master: state.fresh_master_id(),
+        master: tables.fresh_master_id(),
         name: config.id.clone(),
         identity: Arc::new(Identity::from_seed(*Zeroizing::new(draw(entropy)))),
         ca_certificate_pem: authority.certificate_pem()?,
         authority,
         sharing,
         state_secret: Zeroizing::new(draw(entropy)),
-        secrets: state.sealed_secrets()?,
+        secrets: tables.sealed_secrets()?,
         now: LogicalTime::from_unix_micros(clock.wall_unix_micros()),
     })
 }
 
-/// Refuses another master's directory; whether an interrupted restore began here.
+/// Checks that `dir` may be restored into, and returns whether it contains an interrupted restore.
+///
+/// Fails if `dir` belongs to another master or contains unrelated files.
 fn require_vacant(disk: &dyn Disk, dir: &Path) -> Result<bool, RestoreError> {
     let marker = dir.join(RESTORING_FILE);
-    let began = disk
+    let marker_content = disk
         .read(&marker, READ_BYTES as u64)
         .map_err(|source| RestoreError::File { path: marker, source })?;
     let names =
         disk.list(dir).map_err(|source| BootstrapError::Directory { dir: dir.into(), source })?;
-    if began.is_none() || names.iter().any(|name| name == MASTER_FILE) {
+    if marker_content.is_none() || names.iter().any(|name| name == MASTER_FILE) {
         bootstrap::require_vacant(disk, dir)?;
     }
-    Ok(began.is_some())
+    Ok(marker_content.is_some())
 }
 
-/// Leaves nothing of an interrupted restore, and says that one is under way.
-fn begin(disk: &dyn Disk, dir: &Path, began: bool) -> Result<(), RestoreError> {
-    let at = |path: PathBuf| move |source| RestoreError::File { path, source };
-    disk.make_dir(dir).map_err(at(dir.into()))?;
+/// Creates the data directory and the marker file for a restore. If an earlier restore
+/// `was_interrupted`, first deletes its leftovers.
+fn begin(disk: &dyn Disk, dir: &Path, was_interrupted: bool) -> Result<(), RestoreError> {
+    let file_error = |path: PathBuf| move |source| RestoreError::File { path, source };
+    disk.make_dir(dir).map_err(file_error(dir.into()))?;
 
-    if began {
+    if was_interrupted {
         for name in REMAINS {
             let path = dir.join(name);
             let removed =
                 if path.is_dir() { std::fs::remove_dir_all(&path) } else { disk.remove(&path) };
-            removed.map_err(at(path))?;
+            removed.map_err(file_error(path))?;
         }
     }
 
     let marker = dir.join(RESTORING_FILE);
     disk.replace(&marker, b"a restore is under way, or was interrupted: run it again\n")
-        .map_err(at(marker))
+        .map_err(file_error(marker))
 }
 
-/// Reads every byte of an archive, and every row in it.
+/// Verifies the checksums of the whole archive, and checks that this build can decode every table
+/// row.
 fn verify(request: &RestoreRequest) -> Result<Verified, RestoreError> {
     let mut rows: BTreeMap<String, u64> = BTreeMap::new();
     read(request, &mut |table, key, value| {
@@ -388,6 +421,7 @@ fn verify(request: &RestoreRequest) -> Result<Verified, RestoreError> {
     })
 }
 
+/// Imports the archive's tables and file revisions into the data directory `dir`.
 fn import(
     request: &RestoreRequest,
     engine: Arc<dyn Engine>,
@@ -396,7 +430,7 @@ fn import(
     let mut import = Import::begin(engine, &dir.join(STATE))?;
     let mut packs = backup::Import::begin(dir);
 
-    // Once more with its sums: it may be another file by now.
+    // Reading verifies the checksums again, because the file may have changed since the first pass.
     read(request, &mut |table, key, value| match backup::tree_of(table) {
         Some(tree) => packs
             .row(tree, value)
@@ -404,19 +438,21 @@ fn import(
         None => import.row(table, key, value),
     })?;
 
-    let state = import.finish()?;
-    packs.finish(|tree| state.usable(tree))?;
-    Ok(state)
+    let tables = import.finish()?;
+    packs.finish(|tree| tables.usable(tree))?;
+    Ok(tables)
 }
 
+/// Reads the archive from its start, verifies it, and calls `on_row` with the table name, key and
+/// value of each row.
 fn read(
     request: &RestoreRequest,
-    row: &mut dyn FnMut(&str, &[u8], &[u8]) -> Result<(), StoreError>,
+    on_row: &mut dyn FnMut(&str, &[u8], &[u8]) -> Result<(), StoreError>,
 ) -> Result<Verified, RestoreError> {
     let path = request.archive.as_path();
     let mut file = &request.file;
-    let wrong = |source| RestoreError::Archive { path: path.into(), source };
-    let failed = |source| RestoreError::File { path: path.into(), source };
+    let archive_error = |source| RestoreError::Archive { path: path.into(), source };
+    let file_error = |source| RestoreError::File { path: path.into(), source };
 
     let unreadable = |error: StoreError| match error {
         StoreError::Corrupt { .. } => {
@@ -425,18 +461,20 @@ fn read(
         other => RestoreError::Store(other),
     };
 
-    file.rewind().map_err(failed)?;
+    file.rewind().map_err(file_error)?;
     let mut reader = Reader::new();
-    let mut piece = vec![0; READ_BYTES];
+    let mut buffer = vec![0; READ_BYTES];
     loop {
-        let len = file.read(&mut piece).map_err(failed)?;
+        let len = file.read(&mut buffer).map_err(file_error)?;
         if len == 0 {
-            return reader.finish().map_err(wrong);
+            return reader.finish().map_err(archive_error);
         }
 
-        for part in reader.push(&piece[..len]).map_err(wrong)? {
+        for part in reader.push(&buffer[..len]).map_err(archive_error)? {
             let Part::Rows { table, rows } = part else { continue };
-            rows.iter().try_for_each(|(key, value)| row(&table, key, value)).map_err(unreadable)?;
+            rows.iter()
+                .try_for_each(|(key, value)| on_row(&table, key, value))
+                .map_err(unreadable)?;
         }
     }
 }

@@ -1,17 +1,18 @@
-//! The other half of joining, at a master of the cluster: makes join tokens, answers machines that
-//! bring one, and masters that rejoin after losing their data.
+//! The cluster's side of joining.
 //!
-//! ```text
-//!   Join (token's hash, name, key) ─▶ id ─▶ a certificate, signed by a majority ─▶ Directory + 1 ─▶ one for TLS ─▶ grant
-//!   Rejoin (proved id, name, key)  ─▶ id ─▶ the same; the new id stands where the proved one stood
-//! ```
+//! This module creates join tokens. It also serves machines that present a token, and masters that
+//! rejoin after losing their data.
 //!
-//! **Invariants.** Only a joiner that signed with the key it names is given anything: names, keys
-//! and addresses are public. The truth decides whether a token is good, and gives out the id,
-//! before anything is signed. Every step is harmless to repeat: the same key gets the same id under
-//! the same token, and a master list that names the joiner already is left alone.
+//! A join has these steps. The log assigns an id, and a majority signs the master's certificate.
+//! The master is added to the master list, and a majority signs its TLS certificate. The joiner
+//! then receives all of this as a grant. A rejoin is the same, except that the old master's
+//! certificate replaces the token, and the new id replaces the old one in the list.
 //!
-//! **It refuses** to change anything about a master that serves.
+//! **Invariants.** Names, keys and addresses are public, so a joiner gets nothing unless it has
+//! signed its request with the key that it names. The state machine validates the token and assigns
+//! the id before anything is signed. Every step is idempotent: the same key and token get the same
+//! id, and a master list that already contains the joiner is left alone. A join never changes a
+//! master that is already serving.
 
 use super::init::WEIGHT_ORDINARY;
 use super::token;
@@ -36,24 +37,29 @@ use saltern_wire::{LogIndex, MasterId, RequestId};
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// Directories that one join builds before it gives up: each one lost to another change of the
-/// master list meanwhile.
+/// The number of times that a join tries to update the master list before it gives up. An attempt
+/// fails when it conflicts with a concurrent change of the list.
 const MASTER_LIST_ATTEMPTS: u32 = 16;
 
-/// Longest life of a join token, in milliseconds: seven days.
+/// The maximum lifetime of a join token, in milliseconds: seven days.
 pub const TOKEN_TTL_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 
-/// How long a master may take to make sure that it knows every token.
+/// The time that a master may spend catching up with the majority before it refuses a join token as
+/// unknown.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Makes a join token on behalf of `actor`. A retry under the same request id prints the same
-/// token.
+/// Creates a join token on behalf of `actor`, and returns it with the log index of its creation. A
+/// retry with the same `request_id` returns the same token.
+///
+/// Fails with `Invalid` if the lifetime is out of range. Fails with `Conflict` if `request_id` was
+/// used for another write, or if the state secret has changed since the first attempt. Also fails
+/// if the proposal is refused or cannot be committed.
 pub async fn create_token(
     replica: &dyn Replica,
     actor: Option<Actor>,
     credentials: &Credentials,
     request: &JoinTokenRequest,
-    name: RequestId,
+    request_id: RequestId,
 ) -> Result<(JoinTokenView, LogIndex), ApiError> {
     if !(1..=TOKEN_TTL_MS_MAX).contains(&request.ttl_ms) {
         let message =
@@ -61,20 +67,22 @@ pub async fn create_token(
         return Err(ApiError::new(ApiErrorCode::Invalid, message));
     }
 
+    // Derive the token's secret from the request id, and commit only its hash.
     let master_list = master_list(replica)?;
     let state_secret = state_secret(replica, credentials)?;
-    let secret = token::secret(&state_secret, name);
+    let secret = token::secret(&state_secret, request_id);
     let command = MasterCommand::Token {
         secret_hash: token::secret_hash(&secret),
         ttl_ms: request.ttl_ms,
         uses: request.uses,
     };
-    let write = ProposeRequest::control(Command::Master(command)).with_id(name).on_behalf_of(actor);
-    let committed = replica.propose(write).await?;
+    let proposal =
+        ProposeRequest::control(Command::Master(command)).with_id(request_id).on_behalf_of(actor);
+    let committed = replica.propose(proposal).await?;
     let Reply::Token { expires } = committed.applied? else { return Err(unexpected()) };
 
-    // A retry after the state secret was changed: what the first one made has ended, and its secret
-    // is another one.
+    // If the state secret changed before a retry, the first attempt's token is no longer valid, and
+    // the secret derived here was never committed.
     if replica.tables().token_ends(&token::secret_hash(&secret))?.is_none() {
         let message = "the token that this request made has ended, \
                        because the state secret was changed: draw a new one";
@@ -90,22 +98,28 @@ pub async fn create_token(
     Ok((JoinTokenView { token, expires }, committed.revision))
 }
 
-/// A machine that proved that it holds the key it names, and that it may become a master.
+/// A machine that has proved that it holds the key it names, and that it is authorised to become a
+/// master.
 pub struct Applicant<'a> {
     joiner: &'a Joiner,
     right: Right,
 }
 
-/// Why a machine may become a master.
+/// The basis on which a machine may become a master.
 enum Right {
-    /// It brings the join token whose secret has this BLAKE3 hash.
+    /// The machine has a join token whose secret has this BLAKE3 hash.
     Token([u8; 32]),
-    /// It was this master and lost its data.
+    /// The machine used to be this master and has lost its data.
     Was(MasterId),
 }
 
-/// Admits a joiner that holds its key and brings a good token. Any machine may ask: nothing is
-/// written here, so that strangers do not make the log grow.
+/// Validates a join request, and returns the applicant to pass to [`issue`].
+///
+/// Any machine can send such a request, so this function writes nothing to the log.
+///
+/// Fails with `Invalid` for a malformed name or address, `Denied` for a bad signature or token, and
+/// `Conflict` if the joiner's feature level is too low. Also fails if an unknown token cannot be
+/// checked for lack of a quorum.
 pub async fn examine_join<'a>(
     replica: &dyn Replica,
     request: &'a JoinRequest,
@@ -118,33 +132,41 @@ pub async fn examine_join<'a>(
     Ok(Applicant { joiner, right: Right::Token(secret_hash) })
 }
 
-/// Lets through a master that lost its data, was `gone` by the certificate of its connection, and
-/// holds its fresh key.
+/// Validates the request of a master that has lost its data, and returns the applicant to pass to
+/// [`issue`]. `old_id` is the master id in the certificate of its connection.
+///
+/// Fails with `Invalid` for a malformed name or address, and with `Conflict` if its feature level
+/// is too low. Fails with `Denied` if the request is not signed with the new key, or if `old_id` is
+/// no longer a member.
 pub fn examine_rejoin<'a>(
     replica: &dyn Replica,
-    gone: MasterId,
+    old_id: MasterId,
     request: &'a RejoinRequest,
 ) -> Result<Applicant<'a>, ApiError> {
     check(&request.joiner)?;
-    let joiner = request.verify(gone).map_err(|error| forged(&request.joiner, &error))?;
+    let joiner = request.verify(old_id).map_err(|error| forged(&request.joiner, &error))?;
     require_level(replica, joiner)?;
 
-    // Apply decides all the same; what it refuses stands in the log.
-    let again = |joined: &JoinedMaster| {
-        joined.replaces == Some(gone) && joined.public_key == joiner.public_key && !joined.serves()
+    // The old id must be in the master list, unless this repeats a rejoin that already replaced it.
+    // The state machine checks this too, but a refusal there would cost a log entry.
+    let is_retry = |joined: &JoinedMaster| {
+        joined.replaces == Some(old_id)
+            && joined.public_key == joiner.public_key
+            && !joined.serves()
     };
-    if master_list(replica)?.master(gone).is_none()
-        && !replica.tables().masters()?.iter().any(again)
+    if master_list(replica)?.master(old_id).is_none()
+        && !replica.tables().masters()?.iter().any(is_retry)
     {
         let message = format!(
-            "the master {gone} is not in the master list (any more): join again with a token"
+            "the master {old_id} is not in the master list (any more): join again with a token"
         );
         return Err(ApiError::new(ApiErrorCode::Denied, message));
     }
 
-    Ok(Applicant { joiner, right: Right::Was(gone) })
+    Ok(Applicant { joiner, right: Right::Was(old_id) })
 }
 
+/// Returns the error for a join request whose signature does not match the key that it names.
 fn forged(joiner: &Joiner, error: &SignatureError) -> ApiError {
     let message = format!(
         "{} does not hold the key that it names ({error}): run `saltern-master join` there",
@@ -153,49 +175,65 @@ fn forged(joiner: &Joiner, error: &SignatureError) -> ApiError {
     ApiError::new(ApiErrorCode::Denied, message)
 }
 
-/// Makes a master of an applicant: an id, certificates, a place in the master list, the state
-/// secret. Asked again, it gives the same until that master serves.
+/// Makes `applicant` a master, and returns its grant with the log index of the change.
+///
+/// The applicant gets an id, certificates, an entry in the master list and the state secret.
+/// Repeated requests get the same result until that master starts serving.
+///
+/// Fails if the state machine refuses the applicant, if no quorum commits or signs, or if the
+/// master list is full or keeps changing.
 pub async fn issue(
     replica: &dyn Replica,
     credentials: &Credentials,
     applicant: &Applicant<'_>,
     request: Option<RequestId>,
 ) -> Result<(JoinGrant, LogIndex), ApiError> {
-    let Applicant { joiner, right } = applicant;
+    let Applicant { joiner, right: authorization } = applicant;
     let name = joiner.name.clone();
     let public_key = joiner.public_key;
-    let (command, gone) = match *right {
+    let (command, gone) = match *authorization {
         Right::Token(secret_hash) => (MasterCommand::Join { secret_hash, name, public_key }, None),
         Right::Was(gone) => (MasterCommand::Rejoin { gone, name, public_key }, Some(gone)),
     };
 
-    // This master vouches for it, so that its coming stands in the audit log.
+    // This master proposes the command in the joiner's name, so that the join appears in the audit
+    // log.
     let actor = Actor { name: joiner.name.clone(), role: Role::Admin, token: None };
-    let write =
+    let proposal =
         ProposeRequest::control(Command::Master(command)).with_id(request).on_behalf_of(actor);
-    let joined = replica.propose(write).await?;
+    let joined = replica.propose(proposal).await?;
     let Reply::Joined { master } = joined.applied? else { return Err(unexpected()) };
     let granted = admit(replica, credentials, joiner, gone, master, joined.revision).await?;
     if let Some(gone) = gone {
-        tracing::warn!(%gone, %master, name = joiner.name, "a master that lost its data comes back under a fresh id");
+        tracing::warn!(
+            %gone,
+            %master,
+            name = joiner.name,
+            "a master that lost its data comes back under a fresh id"
+        );
     }
 
     Ok(granted)
 }
 
-/// Certifies the newcomer under the id that the truth gave it, and puts it into the master list.
+/// Issues certificates for `newcomer` under its assigned id `master`, adds it to the master list
+/// and returns its grant.
+///
+/// `replaced` is the newcomer's old id in a rejoin. `joined` is the log index at which the new id
+/// was assigned.
 async fn admit(
     replica: &dyn Replica,
     credentials: &Credentials,
     newcomer: &Joiner,
-    gone: Option<MasterId>,
+    replaced: Option<MasterId>,
     master: MasterId,
     joined: LogIndex,
 ) -> Result<(JoinGrant, LogIndex), ApiError> {
-    let state = replica.tables();
+    // Have a majority sign the master's certificate, and add the master to the list.
+    let tables = replica.tables();
     let busy = |error: CaError| ApiError::new(ApiErrorCode::Busy, error.to_string());
     let signature = replica.sign(&Signable::Certificate(master)).await?;
-    let certificate = Signed::with(&certificate_of(state, master).map_err(busy)?, signature);
+    let certificate = Signed::with(&certificate_of(tables, master).map_err(busy)?, signature);
     let record = MasterRecord {
         id: master,
         name: newcomer.name.clone(),
@@ -209,18 +247,21 @@ async fn admit(
         role: saltern_wire::master::Role::Voter,
     };
 
-    let (master_list, revision) = enter(replica, record, gone, joined).await?;
+    let (master_list, revision) = enter(replica, record, replaced, joined).await?;
+
+    // Have a majority sign the TLS certificate.
     let signature = replica.sign(&Signable::Tls(master)).await?;
     let public_key = &newcomer.public_key;
     let endpoints = &newcomer.endpoints;
     let bearer = Bearer { cluster: credentials.cluster, master, public_key, endpoints };
-    let pki = |error: saltern_consensus::pki::PkiError| {
+    let internal_error = |error: saltern_consensus::pki::PkiError| {
         ApiError::new(ApiErrorCode::Internal, error.to_string())
     };
-    let tls = bearer.tls_certificate_pem(&credentials.ca, &|_| signature).map_err(pki)?;
+    let tls =
+        bearer.tls_certificate_pem(&credentials.ca, &|_| signature).map_err(internal_error)?;
 
-    // Signing takes time, and the joiner may have been removed meanwhile. It must not get the
-    // secret that followed.
+    // Signing takes time, and the joiner may have been removed meanwhile. In that case it must not
+    // get the state secret that was introduced after its removal.
     let secret = state_secret(replica, credentials)?;
     if signed_master_list(replica)?.1.master(master).is_none() {
         let message =
@@ -244,8 +285,8 @@ async fn admit(
     Ok((grant, revision))
 }
 
-/// Refuses a machine whose program does not know what this cluster writes: it would stop at the
-/// first entry of that sort.
+/// Fails with `Conflict` if the joiner's feature level is below the cluster's. Such a master would
+/// stop at the first log entry that it does not understand.
 fn require_level(replica: &dyn Replica, joiner: &Joiner) -> Result<(), ApiError> {
     let needs = replica.tables().level();
     let level = joiner.level;
@@ -262,31 +303,34 @@ fn require_level(replica: &dyn Replica, joiner: &Joiner) -> Result<(), ApiError>
     Err(ApiError::new(ApiErrorCode::Conflict, message))
 }
 
-/// Refuses a token that is unknown or expired, without a proposal: the path needs no
-/// authentication, and strangers must not make the log grow. Apply decides all the same. A joiner
-/// that was given its id under this token may ask again until it serves.
+/// Fails with `Denied` unless the join token is valid. A joiner that already got its id with this
+/// token may repeat its request until it starts serving.
+///
+/// The state machine checks the token too. This earlier check avoids a proposal, because the route
+/// is unauthenticated and strangers must not be able to grow the log.
 async fn require_token(
     replica: &dyn Replica,
     secret_hash: &[u8; 32],
     joiner: &Joiner,
 ) -> Result<(), ApiError> {
-    let state = replica.tables();
-    let good = || -> Result<bool, ApiError> {
-        let known = |joined: &JoinedMaster| {
+    let tables = replica.tables();
+    let is_valid = || -> Result<bool, ApiError> {
+        let is_retry = |joined: &JoinedMaster| {
             let same = joined.public_key == joiner.public_key && joined.name == joiner.name;
             same && joined.token.as_ref() == Some(secret_hash) && !joined.serves()
         };
-        let ends = state.token_ends(secret_hash)?;
-        Ok(ends.is_some_and(|ends| ends > state.time()) || state.masters()?.iter().any(known))
+        let expires = tables.token_ends(secret_hash)?;
+        Ok(expires.is_some_and(|expires| expires > tables.time())
+            || tables.masters()?.iter().any(is_retry))
     };
 
-    if good()? {
+    if is_valid()? {
         return Ok(());
     }
 
-    // Made a moment ago through another master, perhaps.
+    // The token may have just been created at another master, so catch up and check again.
     replica.confirm(CONFIRM_TIMEOUT).await?;
-    if good()? {
+    if is_valid()? {
         return Ok(());
     }
 
@@ -295,49 +339,54 @@ async fn require_token(
     Err(ApiError::new(ApiErrorCode::Denied, message))
 }
 
-/// Puts `record` into the master list, in the place of the master `gone` if there is one, unless it
-/// is there already.
+/// Adds `record` to the master list, replacing the master `replaced` if given. Returns the signed
+/// list that contains it, and a log index of at least `joined`.
+///
+/// If the master is already listed as joining, only its addresses and location are updated. Retries
+/// when the list changes concurrently.
 async fn enter(
     replica: &dyn Replica,
     mut record: MasterRecord,
-    gone: Option<MasterId>,
+    replaced: Option<MasterId>,
     joined: LogIndex,
 ) -> Result<(Signed<MasterList>, LogIndex), ApiError> {
     for _ in 0..MASTER_LIST_ATTEMPTS {
-        // Another one that was decided on goes first.
+        // Finish any change of the list that is already planned.
         settle(replica).await?;
 
-        let (in_place, mut next) = signed_master_list(replica)?;
-        if let Some(held) = next.masters.iter_mut().find(|held| held.id == record.id) {
-            if held.state != MasterState::Joining || held.public_key != record.public_key {
+        let (current, mut next) = signed_master_list(replica)?;
+        if let Some(listed) = next.masters.iter_mut().find(|listed| listed.id == record.id) {
+            if listed.state != MasterState::Joining || listed.public_key != record.public_key {
                 let message = format!(
                     "the master {} ({}) serves: a join changes nothing about it",
-                    held.name, held.id
+                    listed.name, listed.id
                 );
                 return Err(ApiError::new(ApiErrorCode::Conflict, message));
             }
 
-            if held.endpoints == record.endpoints {
-                return Ok((in_place, joined.max(replica.revision())));
+            if listed.endpoints == record.endpoints {
+                return Ok((current, joined.max(replica.revision())));
             }
 
-            // It asks again after a change of its configuration; what operators want of it stays as
-            // it is.
-            *held = MasterRecord {
-                state: held.state,
-                weight: held.weight,
-                role: held.role,
+            // The joiner is retrying with new addresses. Keep the state, weight and role that
+            // operators may have set.
+            *listed = MasterRecord {
+                state: listed.state,
+                weight: listed.weight,
+                role: listed.role,
                 ..record.clone()
             };
         } else {
-            if let Some(gone) = gone {
-                let Some(gone) = next.retire(gone) else {
+            // A rejoining master inherits the weight and the role of its old id.
+            if let Some(replaced) = replaced {
+                let Some(retired) = next.retire(replaced) else {
                     let message = format!(
-                        "the master {gone} left the master list meanwhile: join again with a token"
+                        "the master {replaced} left the master list meanwhile: join again with a token"
                     );
                     return Err(ApiError::new(ApiErrorCode::Conflict, message));
                 };
-                (record.weight, record.role) = (gone.weight, gone.role);
+                record.weight = retired.weight;
+                record.role = retired.role;
             }
 
             next.masters.push(record.clone());
@@ -353,9 +402,10 @@ async fn enter(
 
         next.version += 1;
         match place(replica, None, &next, None).await {
-            // The next round finds it, in place and signed.
+            // The next iteration finds the record in the signed list and returns.
             Ok(()) => {}
-            // Another request changed it meanwhile, and this master has applied that by now.
+            // Another request changed the list first. This master has applied that change, so
+            // retry.
             Err(PlaceError::Refused(CommandError::Conflict(_))) => {}
             Err(error) => return Err(error.into()),
         }
@@ -367,7 +417,11 @@ async fn enter(
     ))
 }
 
-/// Whether what a joiner says of itself makes sense at all; the truth decides the rest.
+/// Validates the names and addresses that a joiner reports. The state machine checks everything
+/// else.
+///
+/// Fails with `Invalid` if a name or host is malformed, an address is unreachable for peers, or a
+/// host is in the reserved `.saltern` domain.
 pub fn check(joiner: &Joiner) -> Result<(), ApiError> {
     let invalid = |cause: String| ApiError::new(ApiErrorCode::Invalid, cause);
     for name in [&joiner.name, &joiner.region, &joiner.zone] {
@@ -395,7 +449,7 @@ pub fn check(joiner: &Joiner) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The newest master list, as it is signed and as it reads.
+/// Returns the current master list in both its signed and its decoded form.
 fn signed_master_list(replica: &dyn Replica) -> Result<(Signed<MasterList>, MasterList), ApiError> {
     let signed = replica.tables().master_list().ok_or_else(not_bootstrapped)?;
     let malformed =
@@ -404,12 +458,12 @@ fn signed_master_list(replica: &dyn Replica) -> Result<(Signed<MasterList>, Mast
     Ok((signed, read))
 }
 
-/// The newest master list.
+/// Returns the current master list.
 fn master_list(replica: &dyn Replica) -> Result<MasterList, ApiError> {
     signed_master_list(replica).map(|(_, master_list)| master_list)
 }
 
-/// The state secret in force.
+/// Returns the current state secret. Fails with `Busy` if this master has not received it yet.
 fn state_secret(
     replica: &dyn Replica,
     credentials: &Credentials,
@@ -427,7 +481,8 @@ fn not_bootstrapped() -> ApiError {
     )
 }
 
-/// A reply of another sort than the command's: the request id was used before, for another write.
+/// Returns the error for a reply that does not match its command, which means that the request id
+/// was already used for another write.
 fn unexpected() -> ApiError {
     ApiError::new(
         ApiErrorCode::Conflict,

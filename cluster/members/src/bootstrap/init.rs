@@ -1,4 +1,4 @@
-//! `saltern-master init`: makes a cluster out of nothing, on this machine's disk only.
+//! `saltern-master init`, which creates a new cluster. It works only on the local disk.
 
 use super::BootstrapError;
 use saltern_config::Config;
@@ -15,30 +15,31 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// The first master's id. Ids rise from here and are never reused.
+/// The id of a cluster's first master. Later ids count up from it and are never reused.
 pub const FIRST_MASTER: MasterId = MasterId(1);
 
-/// The share of minions of an ordinary master.
+/// The default weight of a master, which determines its relative share of the minions.
 pub const WEIGHT_ORDINARY: u32 = 100;
 
-/// The number under which the first master holds all of the CA's key.
+/// The number of the initial sharing of the CA key, in which the first master holds the complete
+/// key. Each later split of the key into shares gets a higher number.
 const SHARING_FIRST: u64 = 1;
 
-/// The generation of a new cluster. It rises on restore and recovery.
+/// The generation of a new cluster. A restore or a recovery raises the generation.
 const GENERATION_FIRST: u64 = 1;
 
-/// What was bootstrapped. Its `Display` is what the operator reads.
+/// The result of creating a cluster. Its `Display` output is the report for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bootstrapped {
-    /// Which cluster.
+    /// The new cluster's id.
     pub cluster: ClusterId,
     /// The first master's name.
     pub name: String,
-    /// What minions pin.
+    /// The fingerprint of the cluster's CA, which minions pin in their configuration.
     pub ca_fingerprint: Fingerprint,
     /// The data directory.
     pub data_dir: PathBuf,
-    /// Where the API's bearer token is.
+    /// The path of the file that contains the API's bearer token.
     pub api_token_file: PathBuf,
 }
 
@@ -60,8 +61,12 @@ impl fmt::Display for Bootstrapped {
     }
 }
 
-/// Makes the cluster's secrets and the first master's data directory, with the proposal that the
-/// first `run` carries into the log. The caller has put `root_key` into the safe.
+/// Generates a new cluster's secrets and writes the first master's data directory, including the
+/// proposal that the first `run` appends to the log. The caller must already have stored `root_key`
+/// safely.
+///
+/// Fails if the data directory is not empty or cannot be written, or if a certificate cannot be
+/// created.
 pub fn init(
     config: &Config,
     root_key: RootKey,
@@ -70,11 +75,13 @@ pub fn init(
     clock: &dyn Clock,
 ) -> Result<Bootstrapped, BootstrapError> {
     super::require_vacant(disk, &config.data_dir)?;
+
     let cluster = root_key.cluster;
     let authority = Authority::new(cluster, root_key.key);
     let state_secret: Zeroizing<[u8; 32]> = Zeroizing::new(draw(entropy));
     let identity = Identity::from_seed(*Zeroizing::new(draw(entropy)));
 
+    // Certify this master, and sign a master list in which it is the only voter.
     let public_key = identity.public_key();
     let endpoints = config.endpoints();
     let certificate = authority.certify(FIRST_MASTER, &config.id, public_key, GENERATION_FIRST);
@@ -104,6 +111,7 @@ pub fn init(
     let tls_certificate_pem =
         authority.tls_certificate_pem(FIRST_MASTER, &public_key, &endpoints)?;
 
+    // Build the log's first proposal, which the master submits when it first runs.
     let bootstrap = MasterCommand::Bootstrap {
         cluster,
         ca: authority.public_key(),

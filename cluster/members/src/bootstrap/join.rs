@@ -1,5 +1,5 @@
-//! `saltern-master join`: asks the masters in the token, one after the other, for a certificate and
-//! the state secret.
+//! `saltern-master join`, which requests certificates and the state secret from the masters that
+//! the join token lists, one after another.
 
 use super::token::{self, TokenError};
 use super::{BootstrapError, prepare, require_vacant};
@@ -21,16 +21,17 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, rustls};
 use zeroize::Zeroizing;
 
-/// How long one master may take to be reached, TLS included.
+/// The time allowed for connecting to one master, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long one master may take to answer: two proposals with their own timeout, and the way there.
+/// The time allowed for one master's response. It covers two proposals, each with its own timeout,
+/// and the network delay.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why this machine did not join. Nothing stays behind.
+/// The reason why this machine did not join the cluster. No files are left behind.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The token is none.
+    /// The text is not a valid join token.
     #[error(transparent)]
     Token(#[from] TokenError),
     /// The data directory cannot be used.
@@ -39,30 +40,33 @@ pub enum JoinError {
     /// TLS cannot be set up.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// No master in the token answered. One line a master.
+    /// No master listed in the token could serve the request. There is one message per master.
     #[error("no master of the token could be asked: {}", .0.join("; "))]
     Unreached(Vec<String>),
-    /// A master said no.
+    /// A master refused the request.
     #[error("{address} refused: {failure}")]
     Refused {
-        /// Which master.
+        /// The master's address.
         address: Address,
-        /// What it said.
+        /// The master's error.
         failure: ApiError,
     },
     /// A master's grant contradicts itself or the token.
     #[error("{address} sent a grant that cannot be used: {cause}")]
     Grant {
-        /// Which master.
+        /// The master's address.
         address: Address,
-        /// What is wrong with it.
+        /// A description of the problem.
         cause: String,
     },
 }
 
 impl JoinError {
-    /// sysexits.h: 64 for a malformed token, 69 if no master answered, 75 if the same token may
-    /// work later, 77 if refused, 78 for a directory that cannot be used.
+    /// Returns the process exit code for this error, following sysexits.h.
+    ///
+    /// The codes are 64 for a malformed token, 69 if no master responded, 70 for an unusable grant
+    /// or TLS setup, and 78 for an unusable directory. A refusal gives the code of its API error,
+    /// such as 75 if the same token may work later or 77 if it was denied.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Token(_) => 64,
@@ -74,20 +78,20 @@ impl JoinError {
     }
 }
 
-/// What was joined. Its `Display` is what the operator reads.
+/// The result of a successful join. Its `Display` output is the report for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
-    /// Which cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
     /// This master's id.
     pub master: MasterId,
-    /// Its name.
+    /// This master's name.
     pub name: String,
-    /// What minions pin.
+    /// The fingerprint of the cluster's CA, which minions pin in their configuration.
     pub ca_fingerprint: Fingerprint,
     /// The data directory.
     pub data_dir: PathBuf,
-    /// Where the API's bearer token is.
+    /// The path of the file that contains the API's bearer token.
     pub api_token_file: PathBuf,
 }
 
@@ -104,7 +108,11 @@ impl fmt::Display for Joined {
     }
 }
 
-/// Joins the cluster of `token` under the name and addresses of `config`.
+/// Joins the cluster that issued `token`, with the name and addresses in `config`, and writes this
+/// master's data directory.
+///
+/// Fails if the token is malformed or the directory is unusable, if no master responds, or if a
+/// master refuses or sends an invalid grant.
 pub async fn join(
     config: &Config,
     token: &str,
@@ -117,13 +125,15 @@ pub async fn join(
     let request =
         JoinRequest::new(token.secret.clone(), joiner(config, &identity, LEVEL), &identity);
 
-    // One name for the write at every master: an answer that was lost is found again, not given
-    // twice.
-    let name = RequestId::from_bytes(draw(entropy));
+    // Use the same request id at every master, so that a retry after a lost response gets the
+    // original result.
+    let request_id = RequestId::from_bytes(draw(entropy));
     let client = Arc::new(tls::pinned_client(token.ca_fingerprint)?);
     let mut unreached = Vec::new();
+
+    // Try the masters in order until one grants the request or definitely refuses it.
     for address in &token.addresses {
-        let grant = match ask(address, Arc::clone(&client), &request, name).await {
+        let grant = match ask(address, Arc::clone(&client), &request, request_id).await {
             Ok(grant) => grant,
             Err(Ask::Elsewhere(cause)) => {
                 unreached.push(format!("{address}: {cause}"));
@@ -152,7 +162,8 @@ pub async fn join(
     Err(JoinError::Unreached(unreached))
 }
 
-/// The machine of `config` as it describes itself to those who may make it a master.
+/// Builds the description of this machine that is sent in a join or rejoin request. `level` is the
+/// feature level that its build supports.
 pub fn joiner(config: &Config, identity: &Identity, level: u32) -> Joiner {
     Joiner {
         name: config.id.clone(),
@@ -164,7 +175,11 @@ pub fn joiner(config: &Config, identity: &Identity, level: u32) -> Joiner {
     }
 }
 
-/// Checks a grant against the token and makes credentials of it.
+/// Verifies a `grant` against the `pinned` CA fingerprint, and converts it into this master's
+/// credentials.
+///
+/// Fails with a message if the CA differs, the cluster's feature level is too new for this build,
+/// or the grant is malformed or inconsistent.
 pub fn accept(
     config: &Config,
     identity: Identity,
@@ -209,6 +224,7 @@ pub fn accept(
         master_list: grant.master_list,
     };
 
+    // The certificates must be consistent, and the signed master list must contain this master.
     credentials.check().map_err(|(_, cause)| cause)?;
     let master_list =
         credentials.master_list.verify(&credentials.ca).map_err(|error| error.to_string())?;
@@ -219,53 +235,57 @@ pub fn accept(
     Ok(credentials)
 }
 
-/// Why one master gave no grant.
+/// The reason why one master did not grant a join request.
 enum Ask {
-    /// Another master may grant it.
+    /// The master was unreachable or had a temporary problem, so another master may grant the
+    /// request.
     Elsewhere(String),
-    /// Every master would refuse this request: do not ask another one.
+    /// Every master would refuse this request, so there is no point in trying another.
     Refused(ApiError),
 }
 
+/// Sends the join request to the master at `address` over TLS, and returns its grant.
 async fn ask(
     address: &Address,
     client: Arc<rustls::ClientConfig>,
     request: &JoinRequest,
-    name: RequestId,
+    request_id: RequestId,
 ) -> Result<JoinGrant, Ask> {
-    let elsewhere = |cause: &dyn fmt::Display| Ask::Elsewhere(cause.to_string());
+    let try_another = |cause: &dyn fmt::Display| Ask::Elsewhere(cause.to_string());
     let server = rustls::pki_types::ServerName::try_from(address.host().to_owned())
-        .map_err(|error| elsewhere(&error))?;
+        .map_err(|error| try_another(&error))?;
     let connect = async {
         let stream = TcpStream::connect((address.host(), address.port())).await?;
         TlsConnector::from(client).connect(server, stream).await
     };
     let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect)
         .await
-        .map_err(|_| elsewhere(&format!("no connection within {} s", CONNECT_TIMEOUT.as_secs())))?
-        .map_err(|error| elsewhere(&error))?;
+        .map_err(|_| try_another(&format!("no connection within {} s", CONNECT_TIMEOUT.as_secs())))?
+        .map_err(|error| try_another(&error))?;
 
     let host = address.to_string();
-    let exchange = post_json(stream, &host, "/v1/cluster/join", Some(name), request);
+    let exchange = post_json(stream, &host, "/v1/cluster/join", Some(request_id), request);
     let (status, body) = tokio::time::timeout(ANSWER_TIMEOUT, exchange)
         .await
-        .map_err(|_| elsewhere(&format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())))?
-        .map_err(|error| elsewhere(&error))?;
+        .map_err(|_| try_another(&format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())))?
+        .map_err(|error| try_another(&error))?;
 
     if status.is_success() {
         let answer: Answer<JoinGrant> =
-            serde_json::from_slice(&body).map_err(|error| elsewhere(&error))?;
+            serde_json::from_slice(&body).map_err(|error| try_another(&error))?;
         return Ok(answer.value);
     }
+
+    // Another master may help after a temporary error. All other errors are final.
     let Ok(ApiErrorBody { error: failure }) = serde_json::from_slice(&body) else {
-        return Err(elsewhere(&format!("it answered with HTTP status {status}")));
+        return Err(try_another(&format!("it answered with HTTP status {status}")));
     };
 
     match failure.code {
         ApiErrorCode::NoQuorum
         | ApiErrorCode::Unknown
         | ApiErrorCode::Busy
-        | ApiErrorCode::Internal => Err(elsewhere(&failure)),
+        | ApiErrorCode::Internal => Err(try_another(&failure)),
         ApiErrorCode::Invalid
         | ApiErrorCode::NotFound
         | ApiErrorCode::NoMatch

@@ -1,19 +1,20 @@
-//! How a master comes to be: the first one bootstraps a cluster, every other one joins with a
-//! token, and one that lost its data comes back under a fresh id.
+//! The creation of a master's identity and data directory.
 //!
-//! ```text
-//!   init:  identity + CA + state secret ─▶ the root key, for the safe ─▶ data directory + bootstrap proposal ─▶ `run` proposes it
-//!   join:  identity ─ POST /v1/cluster/join at any master in the token ─▶ grant ─ checked against the pinned CA ─▶ data directory
-//!   rejoin: the old certificate, over the mesh, at any other master ─▶ grant ─▶ the old data aside, the new credentials in place
-//! ```
+//! There are three ways to become a master:
+//! - `init` creates a new cluster. It generates the master's key, the CA and the state secret. The
+//!   CA's root key goes to offline storage. The data directory gets a bootstrap proposal, which the
+//!   first `run` appends to the log.
+//! - `join` posts a join token to `/v1/cluster/join` at any master that the token lists. It checks
+//!   the resulting grant against the token's CA fingerprint and writes the data directory.
+//! - `rejoin` is for a master with damaged data. It uses its old certificate to request a grant
+//!   from another master over the mesh, moves the old data aside and installs the new credentials.
 //!
-//! **Invariants.** `init` and `join` write into a directory that holds nothing yet, and
-//! `master.json` last: a command killed half way through leaves a directory that still counts as
-//! empty, and one that fails leaves nothing. A joiner trusts only the CA whose fingerprint is in
-//! its token.
+//! A wiped master uses `join` again, and a damaged one uses `rejoin`. Both get a new id.
 //!
-//! **It refuses** to found or join over another master's files. A wiped master joins again, a
-//! damaged one rejoins; both get a new id.
+//! **Invariants.** `init` and `join` write only into an empty directory, never over another
+//! master's files. They write `master.json` last, so a command that is killed midway leaves a
+//! directory that still counts as empty. A command that fails leaves nothing. A joining master
+//! trusts only the CA whose fingerprint is in its token.
 
 pub mod grant;
 mod init;
@@ -37,25 +38,25 @@ use saltern_wire::limits::LOG_ENTRY_BYTES_MAX;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
-/// The bootstrap proposal, from `init` until the truth holds it.
+/// The file that stores the bootstrap proposal from `init` until it has been committed.
 pub const BOOTSTRAP_FILE: &str = "founding.bin";
 
-/// What a [`Disk`] may leave of a write that a crash cut short ends in this.
+/// The suffix of the temporary files that a [`Disk`] may leave when a crash interrupts a write.
 const TEMPORARY_SUFFIX: &str = "~";
 
-/// Longest API token file, in bytes: a token and a line end, with room for one that an operator
-/// chose.
+/// The maximum size of the API token file, in bytes. It allows for a generated token and a newline,
+/// or for a longer token that an operator chose.
 const TOKEN_FILE_BYTES_MAX: u64 = 1024;
 
-/// Why a data directory was not prepared. Nothing of it stays behind.
+/// The reason why a data directory was not prepared. No partial files are left behind.
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
-    /// There is something in the directory already.
+    /// The directory is not empty.
     #[error("{dir} is not empty ({found}): choose another data_dir, or move what is there away")]
     Occupied {
         /// The data directory.
         dir: PathBuf,
-        /// One of the things in it.
+        /// The name of one entry in the directory.
         found: String,
     },
     /// The directory or a file in it cannot be used.
@@ -63,21 +64,21 @@ pub enum BootstrapError {
     Directory {
         /// The data directory.
         dir: PathBuf,
-        /// What the system said; names the path.
+        /// The operating system's error, which includes the path.
         source: std::io::Error,
     },
-    /// The files were not written.
+    /// The credential files could not be written.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// The root key was not written.
+    /// The root key could not be written.
     #[error("{path}: {cause}; nothing was bootstrapped")]
     RootKey {
-        /// The file for it.
+        /// The path of the root key file.
         path: PathBuf,
-        /// Why not.
+        /// The error message.
         cause: String,
     },
-    /// A certificate was not made.
+    /// A certificate could not be created.
     #[error(transparent)]
     Pki(#[from] PkiError),
 }
@@ -97,7 +98,10 @@ impl BootstrapError {
     }
 }
 
-/// The bootstrap proposal that `init` left for the first `run`, if there is one.
+/// Reads the bootstrap proposal that `init` left in `dir` for the first `run`, or returns `None` if
+/// there is none.
+///
+/// Fails if the file cannot be read or decoded.
 pub fn pending(disk: &dyn Disk, dir: &Path) -> Result<Option<Proposal>, BootstrapError> {
     let path = dir.join(BOOTSTRAP_FILE);
     let read = disk.read(&path, LOG_ENTRY_BYTES_MAX as u64);
@@ -114,13 +118,17 @@ pub fn pending(disk: &dyn Disk, dir: &Path) -> Result<Option<Proposal>, Bootstra
     Ok(Some(saltern_wire::decode(&bytes).map_err(malformed)?))
 }
 
-/// Forgets the bootstrap proposal, once the truth holds it.
+/// Deletes the stored bootstrap proposal. Call this once the proposal has been committed.
+///
+/// Fails if the file cannot be removed.
 pub fn settle(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError> {
     disk.remove(&dir.join(BOOTSTRAP_FILE))
         .map_err(|source| BootstrapError::Directory { dir: dir.into(), source })
 }
 
-/// Reads the API's bearer token. `None` if there is no file, or nothing in it.
+/// Reads the API's bearer token from `path`. Returns `None` if the file is missing or blank.
+///
+/// Fails if the file is unreadable, too large or not UTF-8.
 pub fn api_token(disk: &dyn Disk, path: &Path) -> std::io::Result<Option<Zeroizing<String>>> {
     let Some(bytes) = disk.read(path, TOKEN_FILE_BYTES_MAX)? else { return Ok(None) };
     let bytes = Zeroizing::new(bytes);
@@ -133,8 +141,10 @@ pub fn api_token(disk: &dyn Disk, path: &Path) -> std::io::Result<Option<Zeroizi
     Ok(Some(Zeroizing::new(text.trim().to_owned())).filter(|token| !token.is_empty()))
 }
 
-/// Refuses a directory that holds anything but the remains of an `init` or `join` that never
-/// finished.
+/// Checks that `dir` is absent, is empty, or contains only the leftovers of an unfinished `init` or
+/// `join`.
+///
+/// Fails with `Occupied` if it contains anything else, and with `Directory` if it cannot be listed.
 pub fn require_vacant(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError> {
     let occupied = |found: String| Err(BootstrapError::Occupied { dir: dir.into(), found });
     let unusable = |source| BootstrapError::Directory { dir: dir.into(), source };
@@ -144,20 +154,21 @@ pub fn require_vacant(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError>
 
     let entries = match std::fs::read_dir(dir) {
         Ok(entries) => entries,
-        // No directory yet, or one that only this `disk` knows, which has been listed above.
+        // The directory does not exist yet, or exists only on a simulated `disk`, which was listed
+        // above.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Err(source) => return Err(unusable(source)),
     };
 
     for entry in entries {
         let name = entry.map_err(unusable)?.file_name().to_string_lossy().into_owned();
-        let remains = credentials::FILES.contains(&name.as_str())
+        let is_leftover = credentials::FILES.contains(&name.as_str())
             || name == BOOTSTRAP_FILE
             || name == "api.token"
             || name == settings::APPLIED_FILE
             || name == RING_FILE
             || name == SHARES_FILE;
-        if !remains && !name.ends_with(TEMPORARY_SUFFIX) {
+        if !is_leftover && !name.ends_with(TEMPORARY_SUFFIX) {
             return occupied(name);
         }
     }
@@ -165,8 +176,10 @@ pub fn require_vacant(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError>
     Ok(())
 }
 
-/// Writes a new master's directory: first what `init` adds, then the credentials with `master.json`
-/// last. On an error nothing that this call wrote stays behind.
+/// Writes a new master's data directory: the API token, the `bootstrap` proposal if there is one,
+/// the record of applied settings, and the credentials with `master.json` last.
+///
+/// Fails if a file cannot be written. Everything that this call wrote is then removed.
 pub(crate) fn prepare(
     disk: &dyn Disk,
     entropy: &dyn Entropy,
@@ -178,17 +191,19 @@ pub(crate) fn prepare(
     let api_token_file = config.api_token_file.as_path();
     let existed = dir.exists();
 
+    // Track the written files, so that they can be removed if a later step fails.
     let mut written: Vec<PathBuf> = Vec::new();
     let outcome = (|| {
         let unusable = |source| BootstrapError::Directory { dir: dir.into(), source };
         disk.make_dir(dir).map_err(unusable)?;
 
-        // An operator's own token, placed beforehand, is kept.
+        // Generate an API token, unless the operator has already provided one.
         if api_token(disk, api_token_file).map_err(unusable)?.is_none() {
             written.push(api_token_file.into());
             let token = Zeroizing::new(format!("{}\n", hex::encode(draw::<32>(entropy))));
             disk.replace(api_token_file, token.as_bytes()).map_err(unusable)?;
         }
+
         if let Some(proposal) = bootstrap {
             let path = dir.join(BOOTSTRAP_FILE);
             written.push(path.clone());
@@ -210,12 +225,12 @@ pub(crate) fn prepare(
 
     if outcome.is_err() {
         for path in written {
-            // The first error is the one to report.
+            // Ignore cleanup errors, because the original error is the one to report.
             let _ = disk.remove(&path);
         }
 
         if !existed {
-            // Fails, as it should, if another process put something there meanwhile.
+            // This fails, as intended, if another process has put something there in the meantime.
             let _ = std::fs::remove_dir(dir);
         }
     }

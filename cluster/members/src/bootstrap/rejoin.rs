@@ -1,20 +1,21 @@
-//! `saltern-master rejoin`: a master whose data cannot be trusted comes back under a fresh id,
-//! without a token.
+//! `saltern-master rejoin`, which brings back a master whose data cannot be trusted. The master
+//! gets a new id and needs no token.
 //!
-//! ```text
-//!   quarantine ─▶ quarantined-T/next/fresh.key ─▶ any peer, over the mesh, under the old certificate ─▶ grant
-//!       ─▶ quarantined-T/next/* ─▶ log state snapshots mark … moved into quarantined-T/ ─▶ the new credentials in place
-//!       ─▶ the file `quarantine` moved there ─▶ next/ removed
-//! ```
+//! The steps use the directory `quarantined-T/`, where T is the time of the quarantine:
+//! 1. Store a new key in `quarantined-T/next/fresh.key`.
+//! 2. Request a grant from the peers over the mesh, using the old certificate.
+//! 3. Store the new credentials in `quarantined-T/next/`.
+//! 4. Move `log`, `state`, `snapshots`, `mark` and the like into `quarantined-T/`.
+//! 5. Install the new credentials, move the file `quarantine` aside too, and remove `next/`.
 //!
-//! **Invariants.** Each step is durable before the next one, and each is harmless to repeat: after
-//! a crash the operator runs the same command again. The fresh key is kept before any peer is
-//! asked, so that an answer that was lost is found again and no second id is given. The file
-//! `quarantine` goes last, so that `run` refuses until everything is in place. Nothing is deleted:
-//! the suspect data is moved to `quarantined-T/`, T being the time of the quarantine.
+//! **Invariants.** Each step is durable before the next begins, and each is idempotent. After a
+//! crash, the operator runs the same command again. The new key is stored before any peer is
+//! contacted, so a retry after a lost response gets the same id. The file `quarantine` is moved
+//! last, so `run` refuses to start until everything is in place. The suspect data is moved, never
+//! deleted.
 //!
-//! **It refuses** to ask while a master runs on the directory, when there is no other master, and
-//! when the directory is not quarantined.
+//! The command refuses to proceed if a master is running on the directory, if there is no other
+//! master, or if the directory is not quarantined.
 
 use super::{BOOTSTRAP_FILE, BootstrapError, accept, joiner};
 use futures::StreamExt;
@@ -37,24 +38,28 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// How long the peers may take: two proposals with their own timeout, and the way there.
+/// The time allowed for a peer's response. It covers two proposals, each with its own timeout, and
+/// the network delay.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// What is moved aside, if it is there. The file `quarantine` follows last. Repositories stay: they
-/// are verified at the start, and may hold one of the two copies of a revision.
+/// The files and directories that a rejoin moves aside, if they exist. The file `quarantine` is
+/// moved separately, last.
+///
+/// The git repositories stay. They are verified at start-up, and may hold one of only two copies of
+/// a revision.
 const DOUBTED: [&str; 6] = ["log", "state", "snapshots", "mark", BOOTSTRAP_FILE, MASTER_LIST_FILE];
 
-/// The fresh key, before there is a certificate for it.
+/// The file that stores the master's new key until a certificate has been issued for it.
 const FRESH_KEY_FILE: &str = "fresh.key";
 
-/// What is about to come into place.
+/// The subdirectory in which the new credentials are staged before they are installed.
 const NEXT_DIR: &str = "next";
 
-/// Longest public file that is copied, in bytes.
+/// The maximum size of the old `master.json` that is copied aside, in bytes.
 const PUBLIC_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Why a master did not rejoin. What was moved so far stays moved; the same command goes on from
-/// there.
+/// The reason why a master did not rejoin. Files that were already moved stay moved, and running
+/// the command again continues from there.
 #[derive(Debug, thiserror::Error)]
 pub enum RejoinError {
     /// This directory is not quarantined.
@@ -67,7 +72,7 @@ pub enum RejoinError {
         /// The data directory.
         dir: PathBuf,
     },
-    /// The files that prove who this master was are not there or damaged.
+    /// The master's old credentials are missing or damaged.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The credentials of the grant could not be used.
@@ -76,12 +81,12 @@ pub enum RejoinError {
     /// TLS cannot be set up.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The master list at hand is not valid.
+    /// The locally stored master list is not valid.
     #[error("the master list in {dir} is not valid: {cause}")]
     MasterList {
         /// The data directory.
         dir: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         cause: String,
     },
     /// There is no other master to rejoin from.
@@ -91,44 +96,47 @@ pub enum RejoinError {
          Restore a backup, or bootstrap a new cluster in another directory; {dir} stays as it is"
     )]
     Alone {
-        /// This master.
+        /// This master's name.
         name: String,
         /// The data directory.
         dir: PathBuf,
     },
-    /// No other master answered. One line a master.
+    /// No other master responded. There is one message per master.
     #[error("no other master could be asked: {}; see that one of them runs and is reachable, then try again \
          (a master that was removed from its cluster joins again with a token)", .0.join("; "))]
     Unreached(Vec<String>),
-    /// A master said no.
+    /// A master refused the request.
     #[error("{master} refused: {failure}")]
     Refused {
-        /// Which master.
+        /// The refusing master's name and address.
         master: String,
-        /// What it said.
+        /// The refusing master's error.
         failure: ApiError,
     },
-    /// A grant contradicts what this master knows.
+    /// A grant contradicts this master's old credentials or master list.
     #[error("{master} sent a grant that cannot be used: {cause}")]
     Grant {
-        /// Which master.
+        /// The granting master's name and address.
         master: String,
-        /// What is wrong with it.
+        /// A description of the problem.
         cause: String,
     },
     /// A file cannot be written or moved.
     #[error("{path}: {source}; make room or mend the permissions, then run the same command again")]
     File {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
 }
 
 impl RejoinError {
-    /// sysexits.h: 64 if there is nothing to do, 69 if no peer answered or there is none, 74 for
-    /// the disk, 75 if it may work later, 78 for a directory that cannot be used.
+    /// Returns the process exit code for this error, following sysexits.h.
+    ///
+    /// The codes are 64 if the directory is not quarantined, 69 if no peer exists or responds, 70
+    /// for an unusable grant or TLS setup, 74 for a disk error, and 78 for an unusable directory. A
+    /// refusal gives the code of its API error, such as 75 if a retry may work.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::NotQuarantined { .. } => 64,
@@ -141,18 +149,19 @@ impl RejoinError {
     }
 }
 
-/// What was done. Its `Display` is what the operator reads.
+/// The result of a successful rejoin. Its `Display` output is the report for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejoined {
-    /// Its fresh id.
+    /// The master's new id.
     pub master: MasterId,
-    /// Its name.
+    /// The master's name.
     pub name: String,
-    /// Who gave it; `None` if an earlier run of the command had been given it.
+    /// The peer that granted the new id, or `None` if an earlier run of the command obtained the
+    /// grant.
     pub granted_by: Option<String>,
-    /// Where everything that was doubted is now.
+    /// The directory to which the suspect data was moved.
     pub aside: PathBuf,
-    /// What was found.
+    /// The reason for the quarantine.
     pub cause: String,
 }
 
@@ -169,8 +178,11 @@ impl fmt::Display for Rejoined {
     }
 }
 
-/// Brings the master of this directory back under a fresh id. `force`: even if it is not
-/// quarantined.
+/// Brings a quarantined master back into its cluster under a new id, and moves its old data aside.
+/// With `force`, the master need not be quarantined.
+///
+/// Fails with `NotQuarantined` if it is not and `force` is unset. Also fails if no peer grants the
+/// request, or if files cannot be read or moved. It is safe to call again after a failure.
 pub async fn rejoin(
     config: &Config,
     force: bool,
@@ -180,31 +192,32 @@ pub async fn rejoin(
 ) -> Result<Rejoined, RejoinError> {
     let dir = &config.data_dir;
     let quarantine = doubt(dir, force, disk, clock)?;
-    let aside = dir.join(format!("quarantined-{}", file_name_of(quarantine.since)));
-    let next = aside.join(NEXT_DIR);
-    disk.make_dir(&next).map_err(at(&next))?;
+    let quarantine_dir = dir.join(format!("quarantined-{}", file_name_of(quarantine.since)));
+    let staging_dir = quarantine_dir.join(NEXT_DIR);
+    disk.make_dir(&staging_dir).map_err(at(&staging_dir))?;
 
-    let (fresh, granted_by) = match Credentials::load(disk, &next) {
+    // Reuse the credentials that an interrupted run has staged, or else request new ones.
+    let (fresh, granted_by) = match Credentials::load(disk, &staging_dir) {
         Ok(fresh) => (fresh, None),
         Err(CredentialsError::Absent { .. }) => {
-            let (fresh, by) = obtain(config, &next, disk, entropy).await?;
-            (fresh, Some(by))
+            let (fresh, peer) = obtain(config, &staging_dir, disk, entropy).await?;
+            (fresh, Some(peer))
         }
         Err(error) => return Err(error.into()),
     };
 
-    settle(dir, &aside, &fresh, disk)?;
+    settle(dir, &quarantine_dir, &fresh, disk)?;
     Ok(Rejoined {
         master: fresh.master,
         name: fresh.name,
         granted_by,
-        aside,
+        aside: quarantine_dir,
         cause: quarantine.cause,
     })
 }
 
-/// Why the directory is doubted. With `force` an operator's word is enough; it is noted before
-/// anything else.
+/// Returns the quarantine record of the data directory. Writes a new record first if the existing
+/// one is damaged, or if there is none and `force` is set.
 fn doubt(
     dir: &Path,
     force: bool,
@@ -214,8 +227,8 @@ fn doubt(
     let path = dir.join(QUARANTINE_FILE);
     let cause = match Quarantine::read(disk, dir).map_err(at(&path))? {
         Some(quarantine) if quarantine.since != LogicalTime::ZERO => return Ok(quarantine),
-        // The file itself is damaged. Written anew it has a time, after which the directory aside
-        // is named.
+        // The record itself is damaged and has no time. Rewrite it, because the directory for the
+        // old data is named after that time.
         Some(damaged) => damaged.cause,
         None if force => "an operator's wish (--force)".into(),
         None => return Err(RejoinError::NotQuarantined { dir: dir.into() }),
@@ -229,18 +242,19 @@ fn doubt(
     Ok(quarantine)
 }
 
-/// A time as part of a directory's name.
+/// Formats `time` for use in a directory name.
 fn file_name_of(time: LogicalTime) -> String {
     time.to_string()
         .chars()
-        .filter(|letter| letter.is_ascii_alphanumeric() || *letter == '.')
+        .filter(|character| character.is_ascii_alphanumeric() || *character == '.')
         .collect()
 }
 
-/// Asks every peer for a grant, and keeps what the first one gives in `next`.
+/// Requests a grant from all peers, and stores the resulting credentials in `staging_dir`. Returns
+/// them with the name and address of the granting peer.
 async fn obtain(
     config: &Config,
-    next: &Path,
+    staging_dir: &Path,
     disk: &dyn Disk,
     entropy: &dyn Entropy,
 ) -> Result<(Credentials, String), RejoinError> {
@@ -255,16 +269,18 @@ async fn obtain(
         return Err(RejoinError::Alone { name: old.name, dir: dir.clone() });
     }
 
-    let identity = match credentials::kept_identity(disk, next, FRESH_KEY_FILE)? {
+    // Store the new key before contacting any peer, so that a retry uses the same key.
+    let identity = match credentials::kept_identity(disk, staging_dir, FRESH_KEY_FILE)? {
         Some(identity) => identity,
         None => {
             let identity = Identity::from_seed(*Zeroizing::new(draw(entropy)));
-            let path = next.join(FRESH_KEY_FILE);
+            let path = staging_dir.join(FRESH_KEY_FILE);
             credentials::keep_identity(disk, &path, &identity).map_err(at(&path))?;
             identity
         }
     };
 
+    // Send the request over the mesh, authenticated with the old certificate.
     let request = RejoinRequest::new(
         old.master,
         joiner(config, &identity, saltern_wire::level::LEVEL),
@@ -276,44 +292,48 @@ async fn obtain(
             .with_congestion(config.tcp_congestion.clone()),
     ));
     mesh.learn(&master_list);
-    let (grant, by) = ask_all(&mesh, &peers, request).await?;
-    let unusable = |cause: String| RejoinError::Grant { master: by.clone(), cause };
+    let (grant, granted_by) = ask_all(&mesh, &peers, request).await?;
+
+    // The grant must be for the same cluster, and for an id that is really new.
+    let unusable = |cause: String| RejoinError::Grant { master: granted_by.clone(), cause };
     let fresh = accept(config, identity, grant, old.ca.fingerprint()).map_err(unusable)?;
     if fresh.cluster != old.cluster || master_list.master(fresh.master).is_some() {
         return Err(unusable(format!("master {} of cluster {}", fresh.master, fresh.cluster)));
     }
 
-    fresh.store(disk, next)?;
-    Ok((fresh, by))
+    fresh.store(disk, staging_dir)?;
+    Ok((fresh, granted_by))
 }
 
-/// Asks all peers at once and takes the first grant: the truth gives one key one id, whichever peer
-/// is asked. Without a grant, what a master said counts more than that another one was silent.
+/// Sends the rejoin request to all peers at once, and returns the first grant with the peer's name
+/// and address. Every peer grants the same id for the same key.
+///
+/// If no peer grants it, a refusal is reported in preference to a list of unreachable peers.
 async fn ask_all(
     mesh: &Arc<Mesh>,
     peers: &[&MasterRecord],
     request: RejoinRequest,
 ) -> Result<(JoinGrant, String), RejoinError> {
     let request = Request::Rejoin(Box::new(request));
-    let ask = async |peer: &MasterRecord| {
-        let asked = mesh.ask(peer.id, Channel::Work, &request, ANSWER_TIMEOUT).await;
-        (format!("{} ({})", peer.name, peer.endpoints.mesh), asked)
+    let send_to = async |peer: &MasterRecord| {
+        let response = mesh.ask(peer.id, Channel::Work, &request, ANSWER_TIMEOUT).await;
+        (format!("{} ({})", peer.name, peer.endpoints.mesh), response)
     };
 
-    let mut answers: FuturesUnordered<_> = peers.iter().map(|peer| ask(peer)).collect();
+    let mut responses: FuturesUnordered<_> = peers.iter().map(|peer| send_to(peer)).collect();
     let mut unreached = Vec::new();
     let mut refused = None;
-    while let Some((master, answer)) = answers.next().await {
+    while let Some((master, answer)) = responses.next().await {
         match answer {
             Ok(Response::Rejoined(Ok(Granted(grant)))) => return Ok((*grant, master)),
             Ok(Response::Rejoined(Err(failure))) => {
-                let later = |failure: &ApiError| {
+                let is_temporary = |failure: &ApiError| {
                     failure.code.exit_code() == ApiErrorCode::NoQuorum.exit_code()
                 };
 
-                // A master that decides speaks for the cluster; one without a quorum only for
-                // itself.
-                if refused.as_ref().is_none_or(|(_, held)| later(held)) {
+                // Prefer a definite refusal, which holds for the whole cluster, to a temporary
+                // error such as one master's missing quorum.
+                if refused.as_ref().is_none_or(|(_, earlier)| is_temporary(earlier)) {
                     refused = Some((master, failure));
                 }
             }
@@ -331,36 +351,38 @@ async fn ask_all(
     }
 }
 
-/// Moves what was doubted aside and puts the fresh credentials in place.
+/// Moves the suspect data from `dir` into `quarantine_dir`, installs the `fresh` credentials, and
+/// lifts the quarantine.
 fn settle(
     dir: &Path,
-    aside: &Path,
+    quarantine_dir: &Path,
     fresh: &Credentials,
     disk: &dyn Disk,
 ) -> Result<(), RejoinError> {
     for name in DOUBTED {
-        shift(&dir.join(name), &aside.join(name))?;
+        shift(&dir.join(name), &quarantine_dir.join(name))?;
     }
 
-    // Who it was, for an operator who looks into the old data. The old key is not kept: no master
-    // listens to it any more.
-    let held = dir.join(MASTER_FILE);
-    let copy = aside.join(MASTER_FILE);
+    // Copy the old `master.json`, so that an operator can see whose data this was. The old key is
+    // not retained, because no master accepts it any more.
+    let original = dir.join(MASTER_FILE);
+    let copy = quarantine_dir.join(MASTER_FILE);
     if !copy.exists()
-        && let Some(public) = disk.read(&held, PUBLIC_BYTES_MAX).map_err(at(&held))?
+        && let Some(public) = disk.read(&original, PUBLIC_BYTES_MAX).map_err(at(&original))?
     {
         disk.replace(&copy, &public).map_err(at(&copy))?;
     }
 
     fresh.store(disk, dir)?;
-    shift(&dir.join(QUARANTINE_FILE), &aside.join(QUARANTINE_FILE))?;
-    let next = aside.join(NEXT_DIR);
+    shift(&dir.join(QUARANTINE_FILE), &quarantine_dir.join(QUARANTINE_FILE))?;
+    let staging_dir = quarantine_dir.join(NEXT_DIR);
 
-    // What is left of it after a crash holds nothing that the directory does not hold.
-    std::fs::remove_dir_all(&next).map_err(at(&next))
+    // A crash here is harmless, because the staged files are only copies of the installed ones.
+    std::fs::remove_dir_all(&staging_dir).map_err(at(&staging_dir))
 }
 
-/// Renames durably; harmless if it was done before.
+/// Renames `from` to `to` and syncs both parent directories. Does nothing if `from` no longer
+/// exists, so a retry is safe.
 fn shift(from: &Path, to: &Path) -> Result<(), RejoinError> {
     match std::fs::rename(from, to) {
         Ok(()) => {}
@@ -375,6 +397,7 @@ fn shift(from: &Path, to: &Path) -> Result<(), RejoinError> {
     Ok(())
 }
 
+/// Returns a function that converts an I/O error on `path` into a [`RejoinError`].
 fn at(path: &Path) -> impl Fn(std::io::Error) -> RejoinError {
     let path = path.to_path_buf();
     move |source| RejoinError::File { path: path.clone(), source }

@@ -1,8 +1,10 @@
-//! Join tokens as people carry them: base64url of the encoded [`JoinToken`] and a checksum of four
-//! bytes against typos.
+//! The text form of join tokens, which operators copy between machines.
+//!
+//! A token is the base64url of the encoded [`JoinToken`], followed by a four-byte checksum that
+//! detects typos.
 //!
 //! ```text
-//!   token = base64url( version · kind · MessagePack … · first 4 bytes of BLAKE3 of everything before )
+//! base64url(version · kind · MessagePack · first 4 bytes of the BLAKE3 hash of these)
 //! ```
 
 use base64::Engine;
@@ -11,47 +13,48 @@ use saltern_wire::api::{JoinSecret, JoinToken};
 use saltern_wire::limits::MASTERS_MAX;
 use saltern_wire::{CodecError, RequestId};
 
-/// Length of the check, in bytes: one damaged token in four thousand million passes it, and then
-/// fails at the master.
+/// The length of a token's checksum, in bytes. About one damaged token in four billion passes it,
+/// and is then refused by the master.
 const CHECK_BYTES: usize = 4;
 
-/// Longest token, in characters: the addresses of [`MASTERS_MAX`] masters with the longest host
-/// names, and the rest.
+/// The maximum length of a token, in characters. It allows for the addresses of [`MASTERS_MAX`]
+/// masters with the longest host names, plus the other fields.
 pub const TOKEN_CHARS_MAX: usize = (MASTERS_MAX * 264 + 256) * 4 / 3;
 
-/// Separates secrets of join tokens from everything else that is derived from a state secret.
+/// The domain separator that distinguishes join token secrets from other values derived from the
+/// state secret.
 const SECRET_CONTEXT: &str = "saltern join token secret";
 
-/// Why a text is not a join token.
+/// The reason why a text is not a valid join token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Nothing was given.
+    /// The text is empty.
     #[error("the join token is empty: `saltern cluster join-token` prints one")]
     Empty,
-    /// Too long to be one.
+    /// The text is too long to be a token.
     #[error(
         "the join token has {chars} characters, at most {TOKEN_CHARS_MAX} make sense: \
          pass the token only"
     )]
     Long {
-        /// How long it is.
+        /// The length of the text in characters.
         chars: usize,
     },
-    /// A character that no token holds.
+    /// The text contains a character that cannot occur in a token.
     #[error(
         "the join token holds the character {0:?}: a token is letters, digits, \
          '-' and '_' in one line"
     )]
     Character(char),
-    /// Cut off, or a character changed.
+    /// The token is truncated, or a character has changed.
     #[error("the join token is incomplete or damaged: copy it again, whole")]
     Damaged,
-    /// Whole, but from a build that this one does not understand.
+    /// The token is intact, but has a format that this build does not understand.
     #[error("the join token cannot be read: {0}")]
     Foreign(CodecError),
 }
 
-/// Writes a token.
+/// Encodes `token` as text, with a checksum.
 pub fn write(token: &JoinToken) -> String {
     let mut bytes = saltern_wire::encode(token);
     let check = blake3::hash(&bytes);
@@ -59,7 +62,10 @@ pub fn write(token: &JoinToken) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// Reads a token; white space around it is ignored.
+/// Parses the text form of a join token, ignoring surrounding white space.
+///
+/// Fails if the text is empty, too long, damaged, or in a format that this build does not
+/// understand.
 pub fn read(text: &str) -> Result<JoinToken, TokenError> {
     let text = text.trim();
     if text.is_empty() {
@@ -69,22 +75,25 @@ pub fn read(text: &str) -> Result<JoinToken, TokenError> {
         return Err(TokenError::Long { chars: text.chars().count() });
     }
 
-    let allowed = |letter: &char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_');
-    if let Some(letter) = text.chars().find(|letter| !allowed(letter)) {
-        return Err(TokenError::Character(letter));
+    let allowed =
+        |character: &char| character.is_ascii_alphanumeric() || matches!(character, '-' | '_');
+    if let Some(character) = text.chars().find(|character| !allowed(character)) {
+        return Err(TokenError::Character(character));
     }
 
     let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| TokenError::Damaged)?;
-    let (body, check) = bytes.split_last_chunk::<CHECK_BYTES>().ok_or(TokenError::Damaged)?;
-    if blake3::hash(body).as_bytes()[..CHECK_BYTES] != *check {
+    let (body, checksum) = bytes.split_last_chunk::<CHECK_BYTES>().ok_or(TokenError::Damaged)?;
+    if blake3::hash(body).as_bytes()[..CHECK_BYTES] != *checksum {
         return Err(TokenError::Damaged);
     }
 
     saltern_wire::decode(body).map_err(TokenError::Foreign)
 }
 
-/// The secret of the token that the request `request` makes. Derived, not drawn: a retry of the
-/// same request prints the same token at any master, and the truth remembers the first one's hash.
+/// Derives the secret of the join token that the request with the id `request` creates.
+///
+/// The secret is not random, so a retry at any master yields the same token, whose hash the first
+/// attempt has stored.
 pub fn secret(state_secret: &[u8; 32], request: RequestId) -> JoinSecret {
     let mut hasher = blake3::Hasher::new_keyed(state_secret);
     hasher.update(SECRET_CONTEXT.as_bytes());
@@ -92,7 +101,7 @@ pub fn secret(state_secret: &[u8; 32], request: RequestId) -> JoinSecret {
     JoinSecret(hex::encode(&hasher.finalize().as_bytes()[..16]))
 }
 
-/// What the truth holds of a secret.
+/// Returns the hash of a token's secret. The replicated state stores only this hash.
 pub fn secret_hash(secret: &JoinSecret) -> [u8; 32] {
     *blake3::hash(secret.0.as_bytes()).as_bytes()
 }

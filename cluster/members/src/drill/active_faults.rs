@@ -1,10 +1,14 @@
-//! Which drill this master takes part in, which faults are active, and until when. Pure: time is an
-//! argument.
+//! Tracks the drill that this master takes part in, its active faults and their deadlines. The
+//! module is pure: the current time is an argument.
 //!
-//! **Invariants.** At most one drill at a time. A fault ends by the earliest of: its coordinator
-//! says so, its own time, the end of the coordinator's lease. No path leaves a fault behind without
-//! a drill. What a drill owes the whole cluster falls to this master when the lease ends, unless
-//! the coordinator is heard again within [`GRACE`].
+//! A master takes part in at most one drill at a time. The drill's coordinator (the client that
+//! runs the drill) holds a lease on the master and keeps renewing it. A fault ends when the
+//! coordinator reverts it, when its duration is over, or when the lease expires, whichever comes
+//! first. No fault ever outlives its drill.
+//!
+//! A drill can also change the whole cluster, for example by draining a master. The coordinator
+//! sends a list of such changes with each renewal. If the lease expires and is not renewed within
+//! [`GRACE_PERIOD`], this master undoes those changes itself.
 
 use saltern_wire::MasterId;
 use saltern_wire::api::drill::{
@@ -15,87 +19,88 @@ use saltern_wire::api::{ApiError, ApiErrorCode};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Faults that one master may suffer at one time; a scenario has a handful.
+/// The maximum number of faults that can be active on one master. A drill needs only a handful.
 const FAULTS_MAX: usize = 16;
 
-/// Longest title, in bytes.
+/// The maximum length of a drill's title, in bytes.
 const TITLE_BYTES_MAX: usize = 256;
 
-/// How long a silent coordinator may still be heard before its debts are paid here: a master that
-/// was frozen finds the lease over the moment it goes on, and hears the next word a second later.
+/// The time after a drill's lease has expired before this master undoes the drill's cluster-wide
+/// changes. A master that was frozen finds the lease expired as soon as it resumes, although the
+/// coordinator's next renewal arrives a second later.
 const GRACE: Duration = Duration::from_secs(8);
 
-/// Why a drill's wish is refused.
+/// The reason why a master rejects a request of a drill.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseError {
-    /// Another drill has this master.
+    /// Another drill holds the lease on this master.
     #[error(
         "the drill {drill} ({title}) has this master for another {left_s} s: one drill at a time; \
          wait for its end"
     )]
     Taken {
-        /// Its id.
+        /// The id of the drill that holds the lease.
         drill: String,
-        /// What it is.
+        /// The title of the drill that holds the lease.
         title: String,
-        /// How long it has it, in seconds, unless it renews.
+        /// The seconds until the lease expires, unless it is renewed.
         left_s: u64,
     },
-    /// The drill has no lease here.
+    /// The drill with this id does not hold the lease on this master.
     #[error(
         "the drill {0} has no lease on this master: it ran out, or was never taken; \
          begin the drill again"
     )]
     NoLease(String),
-    /// A figure is out of its bounds.
+    /// A number in the request is outside its allowed range.
     #[error("{what} is {value}: it must be {bounds}")]
     Bounds {
-        /// Of what.
+        /// A description of the number.
         what: &'static str,
-        /// The figure.
+        /// The rejected value.
         value: String,
-        /// What it may be.
+        /// The allowed range, as text.
         bounds: String,
     },
-    /// Too many faults.
+    /// The maximum number of faults is already active.
     #[error("this master suffers {FAULTS_MAX} faults already: revert them first")]
     Full,
 }
 
-/// What holds a coordinator to this master.
+/// A drill's exclusive, time-limited right to inject faults into this master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {
     /// The drill's id.
     pub drill: String,
-    /// What it is.
+    /// The drill's title, for operators.
     pub title: String,
-    /// When it ends, monotonic.
+    /// The monotonic time at which the lease expires.
     pub until: Duration,
 }
 
-/// A fault and its end.
+/// A fault that a drill has injected into this master, with its deadline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Suffered {
-    /// What.
+    /// The kind of fault and its parameters.
     pub fault: Fault,
-    /// The masters that it names.
+    /// The ids of the other masters that the fault refers to by name.
     pub peers: Vec<MasterId>,
-    /// When it ends by itself, monotonic.
+    /// The monotonic time at which the fault ends by itself.
     pub until: Duration,
 }
 
-/// What is held back between this master and one of the others.
+/// The simulated faults on the link between this master and one other master.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LinkFault {
-    /// What this master says does not arrive.
+    /// Whether messages to the peer are held back.
     pub holds_out: bool,
-    /// What it would hear does not arrive.
+    /// Whether messages from the peer are held back.
     pub holds_in: bool,
-    /// What it says arrives later by so much.
+    /// The delay that is added to messages to the peer.
     pub delay: Duration,
 }
 
-/// Everything that the faults come to.
+/// The combined effect of all faults that a drill has injected into this master.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Suffering {
     /// The faults on links to other masters.
@@ -105,38 +110,42 @@ pub struct Suffering {
     /// The free space to report while a drill simulates a full disk, in 16ths of the reserve;
     /// `None` for the real value.
     pub room_sixteenths: Option<u64>,
-    /// How wrong the wall clock is, in microseconds.
+    /// The offset that is added to the wall clock, in microseconds.
     pub clock_offset_us: i64,
 }
 
-/// What a drill left undone that has this master no more.
+/// The cluster-wide changes left by a drill that no longer holds the lease on this master.
 #[derive(Debug)]
 struct Abandoned {
     drill: String,
     undo_list: UndoList,
-    /// When it falls to this master, monotonic.
+    /// The monotonic time from which this master undoes the changes itself.
     due: Duration,
 }
 
-/// The state. One per master.
+/// The drill state of one master: the current lease, the injected faults, and the cluster-wide
+/// changes that remain to be undone.
 #[derive(Debug, Default)]
 pub struct ActiveFaults {
     lease: Option<Lease>,
     suffered: Vec<Suffered>,
-    /// What the drill that has the lease is to undo for the whole cluster.
+    /// The cluster-wide changes that the drill which holds the lease still has to undo.
     undo_list: UndoList,
     abandoned: Vec<Abandoned>,
-    /// How often faults were reverted here without being asked.
+    /// The number of times that faults ended by a timeout, without a request from the coordinator.
     reverted_alone: u64,
 }
 
 impl ActiveFaults {
-    /// Whether no drill has the lease.
+    /// Returns whether no drill holds the lease.
     pub fn is_idle(&self) -> bool {
         self.lease.is_none()
     }
 
-    /// Takes part in `drill` until `lease_ms` from now.
+    /// Grants or extends the lease of `drill`, until `lease_ms` milliseconds after `now`.
+    ///
+    /// Fails with `Taken` if another drill holds the lease. Fails with `OutOfRange` if `lease_ms`,
+    /// or the length of the id or title, is outside its limits.
     pub fn begin(
         &mut self,
         drill: &str,
@@ -145,6 +154,7 @@ impl ActiveFaults {
         now: Duration,
     ) -> Result<(), LeaseError> {
         self.handle_time(now);
+
         between("the lease in milliseconds", lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
 
         between(
@@ -174,8 +184,10 @@ impl ActiveFaults {
         Ok(())
     }
 
-    /// The coordinator is still there, and this is what it has to undo. An older word than the
-    /// newest one changes nothing of that.
+    /// Extends the lease of `drill`, and records the cluster-wide changes that its coordinator
+    /// still has to undo. An `undo_list` with an older version than the recorded one is ignored.
+    ///
+    /// Fails like [`Self::begin`], and with `OutOfRange` if `undo_list` is too long.
     pub fn renew(
         &mut self,
         drill: &str,
@@ -186,16 +198,24 @@ impl ActiveFaults {
     ) -> Result<(), LeaseError> {
         between("the number of things to undo", undo_list.undos.len() as u64, 0, UNDOS_MAX as u64)?;
         self.begin(drill, title, lease_ms, now)?;
-        if let Some(place) = self.abandoned.iter().position(|left| left.drill == drill) {
-            self.undo_list = self.abandoned.remove(place).undo_list;
+
+        // The coordinator is back after its lease expired, so it resumes responsibility for its
+        // changes.
+        if let Some(index) = self.abandoned.iter().position(|abandoned| abandoned.drill == drill) {
+            self.undo_list = self.abandoned.remove(index).undo_list;
         }
+
         if undo_list.version >= self.undo_list.version {
             self.undo_list = undo_list;
         }
         Ok(())
     }
 
-    /// Suffers a fault until `duration_ms` from now; `peers` are the masters that it names.
+    /// Injects `fault` for `duration_ms` milliseconds. `peers` are the ids of the masters that the
+    /// fault names. A fault that takes the process down is only validated here, not recorded.
+    ///
+    /// Fails with `NoLease` if `drill` does not hold the lease, with `OutOfRange` if a duration is
+    /// outside its limits, and with `TooManyFaults` if no further fault fits.
     pub fn strike(
         &mut self,
         drill: &str,
@@ -232,15 +252,18 @@ impl ActiveFaults {
         Ok(())
     }
 
-    /// Suffers nothing any more. Harmless to repeat.
+    /// Ends all active faults. Calling this again is harmless.
+    ///
+    /// Fails with `NoLease` if `drill` does not hold the lease.
     pub fn revert(&mut self, drill: &str, now: Duration) -> Result<(), LeaseError> {
         self.require(drill, now)?;
         self.suffered.clear();
         Ok(())
     }
 
-    /// The drill is over here, and what it still owes falls to this master at once. A drill that
-    /// has no lease any more is over already.
+    /// Ends `drill` on this master and reverts its faults. Any cluster-wide changes that the drill
+    /// has not undone become due at once, for this master to undo. Does nothing if `drill` does not
+    /// hold the lease.
     pub fn end(&mut self, drill: &str, now: Duration) {
         self.handle_time(now);
         if self.lease.as_ref().is_some_and(|lease| lease.drill == drill) {
@@ -249,28 +272,35 @@ impl ActiveFaults {
         }
     }
 
+    /// Releases the lease. If the drill has left cluster-wide changes, schedules them to be undone
+    /// by this master at the monotonic time `due`.
     fn let_go(&mut self, due: Duration) {
         let lease = self.lease.take();
         let undo_list = std::mem::take(&mut self.undo_list);
-        if let Some(lease) = lease.filter(|_| !undo_list.undos.is_empty()) {
+        if let Some(lease) = lease
+            && !undo_list.undos.is_empty()
+        {
             self.abandoned.push(Abandoned { drill: lease.drill, undo_list, due });
         }
     }
 
-    /// What has fallen to this master: each drill, and what it left undone. Given once.
+    /// Removes and returns the cluster-wide changes that this master must now undo itself, each
+    /// list with the id of the drill that abandoned it.
     pub fn take_due(&mut self, now: Duration) -> Vec<(String, Vec<Undo>)> {
         self.handle_time(now);
-        let due = self.abandoned.extract_if(.., |left| left.due <= now);
-        due.map(|left| (left.drill, left.undo_list.undos)).collect()
+        let due = self.abandoned.extract_if(.., |abandoned| abandoned.due <= now);
+        due.map(|abandoned| (abandoned.drill, abandoned.undo_list.undos)).collect()
     }
 
-    /// What would fall to this master if the coordinator were never heard again.
+    /// Returns all cluster-wide changes that this master would have to undo if no coordinator ever
+    /// contacted it again.
     pub fn owes(&self) -> Vec<Undo> {
-        let left = self.abandoned.iter().flat_map(|left| &left.undo_list.undos);
-        self.undo_list.undos.iter().chain(left).cloned().collect()
+        let abandoned = self.abandoned.iter().flat_map(|abandoned| &abandoned.undo_list.undos);
+        self.undo_list.undos.iter().chain(abandoned).cloned().collect()
     }
 
-    /// Ends what is over at `now`: the dead-man timer. Whether something was ended.
+    /// Expires the lease and the faults whose time is over at `now`. This is the dead-man timer.
+    /// Returns whether any fault ended.
     pub fn handle_time(&mut self, now: Duration) -> bool {
         let before = self.suffered.len();
         if self.lease.as_ref().is_some_and(|lease| lease.until <= now) {
@@ -286,7 +316,9 @@ impl ActiveFaults {
         ended
     }
 
-    /// Checks that `drill` has the lease.
+    /// Checks that `drill` holds the lease at `now`.
+    ///
+    /// Fails with `NoLease` if it does not.
     pub fn require(&mut self, drill: &str, now: Duration) -> Result<(), LeaseError> {
         self.handle_time(now);
         match &self.lease {
@@ -295,39 +327,38 @@ impl ActiveFaults {
         }
     }
 
-    /// The lease.
+    /// Returns the current lease, or `None` if no drill is running on this master.
     pub fn lease(&self) -> Option<&Lease> {
         self.lease.as_ref()
     }
 
-    /// What lasts.
+    /// Returns the faults that are still active.
     pub fn suffered(&self) -> &[Suffered] {
         &self.suffered
     }
 
-    /// How often faults ended here without being asked.
+    /// Returns how many times faults ended by a timeout, without a request from the coordinator.
     pub fn reverted_alone(&self) -> u64 {
         self.reverted_alone
     }
 
-    /// What all faults come to together.
+    /// Returns the combined effect of all active faults. Delays and clock offsets add up, and the
+    /// lowest simulated disk space wins.
     pub fn suffering(&self) -> Suffering {
-        let mut all = Suffering::default();
+        let mut effects = Suffering::default();
         for Suffered { fault, peers, .. } in &self.suffered {
             match fault {
                 Fault::Cut { direction, minions, .. } => {
                     for peer in peers {
-                        let link_faults = all.links.entry(*peer).or_default();
-                        link_faults.holds_out |=
-                            matches!(direction, Direction::Both | Direction::Out);
-                        link_faults.holds_in |=
-                            matches!(direction, Direction::Both | Direction::In);
+                        let link = effects.links.entry(*peer).or_default();
+                        link.holds_out |= matches!(direction, Direction::Both | Direction::Out);
+                        link.holds_in |= matches!(direction, Direction::Both | Direction::In);
                     }
-                    all.cuts_minions |= minions;
+                    effects.cuts_minions |= minions;
                 }
                 Fault::Slow { delay_ms, .. } => {
                     for peer in peers {
-                        all.links.entry(*peer).or_default().delay +=
+                        effects.links.entry(*peer).or_default().delay +=
                             Duration::from_millis(*delay_ms);
                     }
                 }
@@ -339,26 +370,28 @@ impl ActiveFaults {
                         DiskLevel::Exhausted => 1,
                     };
 
-                    all.room_sixteenths =
-                        Some(all.room_sixteenths.unwrap_or(u64::MAX).min(sixteenths));
+                    effects.room_sixteenths =
+                        Some(effects.room_sixteenths.unwrap_or(u64::MAX).min(sixteenths));
                 }
                 Fault::Clock { offset_ms } => {
-                    all.clock_offset_us =
-                        all.clock_offset_us.saturating_add(offset_ms.saturating_mul(1_000));
+                    effects.clock_offset_us =
+                        effects.clock_offset_us.saturating_add(offset_ms.saturating_mul(1_000));
                 }
                 Fault::Crash { .. } | Fault::Freeze { .. } | Fault::Restart {} => {}
             }
         }
 
-        all
+        effects
     }
 }
 
-fn between(what: &'static str, value: u64, least: u64, most: u64) -> Result<(), LeaseError> {
-    if (least..=most).contains(&value) {
+/// Fails with `OutOfRange` unless `value` is in `min..=max`. `what` describes the value in the
+/// error.
+fn between(what: &'static str, value: u64, min: u64, max: u64) -> Result<(), LeaseError> {
+    if (min..=max).contains(&value) {
         return Ok(());
     }
-    Err(LeaseError::Bounds { what, value: value.to_string(), bounds: format!("{least} to {most}") })
+    Err(LeaseError::Bounds { what, value: value.to_string(), bounds: format!("{min} to {max}") })
 }
 
 impl From<LeaseError> for ApiError {
@@ -381,6 +414,8 @@ mod tests {
         Fault::Cut { peers: ["m2".to_owned()].into(), direction, minions: true }
     }
 
+    /// Returns a state in which drill `d1` holds the lease until second 10, and has cut the links
+    /// to master 2 and to the minions until second 61.
     fn struck() -> ActiveFaults {
         let mut active_faults = ActiveFaults::default();
         active_faults.begin("d1", "a cut", 10_000, S(0)).expect("no other drill");
@@ -401,10 +436,12 @@ mod tests {
             Err(LeaseError::NoLease("d2".into()))
         );
 
+        // The lease holder can renew, and another drill cannot end its faults.
         active_faults.begin("d1", "a cut", 10_000, S(4)).expect("the same one renews");
         active_faults.end("d2", S(5));
         assert_eq!(active_faults.suffered().len(), 1, "a stranger ends nothing");
 
+        // Once the holder ends its drill, the master is free for the next one.
         active_faults.end("d1", S(5));
         assert_eq!(
             (active_faults.suffering(), active_faults.reverted_alone()),
@@ -425,9 +462,10 @@ mod tests {
         assert_eq!(active_faults.revert("d1", S(11)), Err(LeaseError::NoLease("d1".into())));
     }
 
-    fn owing(edition: u64, masters: &[&str]) -> UndoList {
+    /// Returns an undo list that undrains each of `masters`.
+    fn owing(version: u64, masters: &[&str]) -> UndoList {
         UndoList {
-            version: edition,
+            version: version,
             undos: masters.iter().map(|name| Undo::Undrain { master: (*name).into() }).collect(),
         }
     }
@@ -438,10 +476,15 @@ mod tests {
         active_faults
             .renew("d1", "a cut", 10_000, owing(1, &["m2"]), S(4))
             .expect("the same one renews");
+
+        // A renewal with an older undo list extends the lease to second 15, but does not replace
+        // the list.
         active_faults
             .renew("d1", "a cut", 10_000, owing(0, &[]), S(5))
             .expect("a word that was overtaken");
         assert_eq!(active_faults.owes(), owing(1, &["m2"]).undos);
+
+        // The undos become due only a grace period after the lease has expired.
         assert!(active_faults.take_due(S(14)).is_empty(), "it is still expected");
         assert!(
             active_faults.take_due(S(15)).is_empty(),
@@ -465,6 +508,7 @@ mod tests {
             .expect("the same one renews");
         assert!(active_faults.handle_time(S(40)), "this master slept");
 
+        // The coordinator returns within the grace period, so nothing becomes due.
         active_faults.renew("d1", "a cut", 10_000, owing(1, &[]), S(41)).expect("an old word");
         assert_eq!(active_faults.owes(), owing(2, &["m2", "m3"]).undos, "the newest one counts");
         active_faults
@@ -472,6 +516,7 @@ mod tests {
             .expect("one is undone");
         assert!(active_faults.take_due(S(50)).is_empty());
 
+        // Ending the drill makes its remaining undos due at once.
         active_faults.end("d1", S(51));
         assert_eq!(
             active_faults.take_due(S(51)),
@@ -479,6 +524,7 @@ mod tests {
             "what it could not undo"
         );
 
+        // The next drill inherits none of them.
         active_faults.begin("d2", "another", 10_000, S(52)).expect("free");
         active_faults.renew("d2", "another", 10_000, owing(1, &[]), S(53)).expect("its own");
         active_faults.end("d2", S(54));
@@ -510,14 +556,17 @@ mod tests {
         active_faults
             .strike("d1", Fault::Clock { offset_ms: -3_600_000 }, vec![], 60_000, S(2))
             .expect("fits");
-        let all = active_faults.suffering();
+
+        // The two delays add up, and the cut from the set-up is still active.
+        let effects = active_faults.suffering();
         assert_eq!(
-            all.links[&MasterId(2)],
+            effects.links[&MasterId(2)],
             LinkFault { holds_out: true, holds_in: true, delay: Duration::ZERO }
         );
-        assert_eq!(all.links[&MasterId(3)].delay, Duration::from_millis(80));
-        assert_eq!((all.room_sixteenths, all.clock_offset_us), (Some(3), -3_600_000_000));
+        assert_eq!(effects.links[&MasterId(3)].delay, Duration::from_millis(80));
+        assert_eq!((effects.room_sixteenths, effects.clock_offset_us), (Some(3), -3_600_000_000));
 
+        // Reverting clears everything. A one-way cut then blocks only that direction.
         active_faults.revert("d1", S(3)).expect("all of it");
         assert_eq!(active_faults.suffering(), Suffering::default());
         active_faults
@@ -532,17 +581,19 @@ mod tests {
     #[test]
     fn what_is_out_of_bounds_is_refused_with_its_figure() {
         let mut active_faults = ActiveFaults::default();
-        let long = active_faults
+        let error = active_faults
             .begin("d1", "t", LEASE_MS_MAX + 1, S(0))
             .expect_err("too long")
             .to_string();
-        assert!(long.contains("60001") && long.contains("1000 to 60000"), "{long}");
+        assert!(error.contains("60001") && error.contains("1000 to 60000"), "{error}");
 
         active_faults.begin("d1", "t", 10_000, S(0)).expect("fits");
-        let long = active_faults
+        let error = active_faults
             .strike("d1", Fault::Crash { down_ms: DOWN_MS_MAX + 1 }, vec![], 1, S(0))
             .expect_err("too long");
-        assert!(long.to_string().contains("300001"), "{long}");
+        assert!(error.to_string().contains("300001"), "{error}");
+
+        // The number of faults is limited too.
         for _ in 0..FAULTS_MAX {
             active_faults.strike("d1", cut(Direction::In), vec![], 1_000, S(0)).expect("fits");
         }

@@ -1,16 +1,18 @@
-//! A master takes itself down for a while: by a crash, a freeze, or an orderly restart.
+//! Lets a master take itself down for a while during a drill: by a crash, a freeze or a graceful
+//! restart.
 //!
-//! ```text
-//!   crash    exec of the same program: every thread stops between two instructions, every socket closes, no destructor
-//!            runs. The new program waits (SALTERN_DRILL_DOWN_MS) with nothing open, and then starts as a master
-//!   freeze   a child is started and ready ▶ systemd's watchdog is asked to bear it ▶ SIGSTOP to itself ▶ the child sends SIGCONT
-//!            when the time is over ▶ the watchdog is as it was
-//! ```
+//! To simulate a **crash**, the master calls `exec` on its own program. Every thread stops between
+//! two instructions, every socket closes, and no destructor runs. The new program waits for
+//! `SALTERN_DRILL_DOWN_MS` with nothing open, and then starts as a master.
 //!
-//! **Invariants.** The supervisor (systemd, a container, a shell) notices nothing: its id stays,
-//! and a freeze lasts as long as it was asked to. The way back exists before the first step is
-//! made. For the other masters, minions and operators there is no difference to `kill -9` and to
-//! `kill -STOP`.
+//! To simulate a **freeze**, the master starts a helper process and waits until it is ready. The
+//! master then extends systemd's watchdog timeout and sends itself `SIGSTOP`. When the time is
+//! over, the helper sends `SIGCONT`, and the master restores the watchdog timeout.
+//!
+//! The supervisor (systemd, a container or a shell) notices nothing. The process id stays the same,
+//! and a freeze lasts as long as requested. The means of recovery is always in place before the
+//! master goes down. To other masters, minions and operators, these faults look exactly like
+//! `kill -9` and `kill -STOP`.
 
 use rustix::process::{Pid, Signal, getpid, getppid, kill_process};
 use saltern_pubsub::signals::exec_unless_stopping;
@@ -21,28 +23,31 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
-/// How long the stand-in process of a simulated crash sleeps before it starts the master again, in
-/// milliseconds.
+/// The environment variable that tells the new process after a simulated crash how many
+/// milliseconds to sleep before it starts the master again.
 pub const DOWN_VARIABLE: &str = "SALTERN_DRILL_DOWN_MS";
 
-/// Tells a process that the master whose place it takes met a full disk.
+/// The environment variable that tells a restarted master process that its predecessor ran into a
+/// full disk.
 pub const FULL_VARIABLE: &str = "SALTERN_DISK_WAS_FULL";
 
-/// How often a process that is nothing tells systemd that it is alive.
+/// The interval between notifications to systemd's watchdog while the process simulates a crash.
 const SIGN_OF_LIFE_EVERY: Duration = Duration::from_millis(500);
 
-/// How long the child may take to be ready that ends a freeze.
+/// The maximum time to wait until the helper process that will end a freeze is ready.
 const CHILD_READY_WITHIN: Duration = Duration::from_secs(10);
 
-/// How often the child repeats itself: the first signal may come before the last thread has
-/// stopped.
+/// The number of times that the helper process sends `SIGCONT` to end a freeze. The first signal
+/// may arrive before the master's last thread has stopped.
 const THAW_TIMES: u32 = 3;
 
-/// Pause between two of them.
+/// The pause between two `SIGCONT` signals that end a freeze.
 const THAW_PAUSE: Duration = Duration::from_millis(300);
 
-/// The same program, arguments, environment and process id, in the place of this one. Returns only
-/// if that fails. A process that has received a stop signal exits instead.
+/// Replaces this process with a new run of the same program, with the same arguments, environment
+/// and process id. If `down` is set, the new run sleeps that long before it starts the master.
+///
+/// Returns only if `exec` fails. A process that has received a stop signal exits instead.
 pub fn exec_again(down: Option<Duration>) -> io::Error {
     let mut command = same_program();
     if let Some(down) = down {
@@ -51,7 +56,8 @@ pub fn exec_again(down: Option<Duration>) -> io::Error {
     exec_unless_stopping(&mut command)
 }
 
-/// This program with its arguments and environment, without what its predecessor told it.
+/// Returns a command that runs this program with its current arguments and environment. The two
+/// variables through which a master process informs its successor are removed.
 pub fn same_program() -> Command {
     let mut arguments = std::env::args_os();
     let mut command = Command::new("/proc/self/exe");
@@ -62,18 +68,18 @@ pub fn same_program() -> Command {
     command
 }
 
-/// Waits for as long as a crash is to last, if this process takes the place of a master that
-/// crashed.
+/// Sleeps for the downtime of a simulated crash, if this process replaced a master that a drill
+/// crashed. Keeps systemd's watchdog satisfied meanwhile. Otherwise returns immediately.
 pub async fn serve_out() {
     let Some(down_ms) = std::env::var(DOWN_VARIABLE).ok().and_then(|text| text.parse::<u64>().ok())
     else {
         return;
     };
 
-    let mut left = Duration::from_millis(down_ms.min(saltern_wire::api::drill::DOWN_MS_MAX));
-    eprintln!("saltern-master: a drill has this master down for {} ms", left.as_millis());
+    let mut remaining = Duration::from_millis(down_ms.min(saltern_wire::api::drill::DOWN_MS_MAX));
+    eprintln!("saltern-master: a drill has this master down for {} ms", remaining.as_millis());
 
-    while left > Duration::ZERO {
+    while remaining > Duration::ZERO {
         // Outside systemd this does nothing.
         let _ = sd_notify::notify(&[
             sd_notify::NotifyState::Watchdog,
@@ -82,25 +88,29 @@ pub async fn serve_out() {
             ),
         ]);
 
-        let pause = left.min(SIGN_OF_LIFE_EVERY);
+        let pause = remaining.min(SIGN_OF_LIFE_EVERY);
         tokio::time::sleep(pause).await;
-        left = left.saturating_sub(pause);
+        remaining = remaining.saturating_sub(pause);
     }
 }
 
-/// Has this process stand still for `lasts`. Returns when it goes on; an error means that it never
-/// stood still.
-pub async fn freeze(lasts: Duration) -> io::Result<()> {
-    let own = getpid();
+/// Freezes this process with `SIGSTOP` for `duration`, and returns after it has resumed.
+///
+/// Fails, without freezing, if the helper process that sends `SIGCONT` does not start or the signal
+/// cannot be sent. Also fails if waiting for the helper's exit fails afterwards.
+pub async fn freeze(duration: Duration) -> io::Result<()> {
+    let own_pid = getpid();
     let mut child = tokio::process::Command::new("/proc/self/exe")
         .arg("thaw")
-        .arg(own.as_raw_nonzero().to_string())
-        .arg(lasts.as_millis().to_string())
-        // It needs nothing that its parent was told.
+        .arg(own_pid.as_raw_nonzero().to_string())
+        .arg(duration.as_millis().to_string())
+        // The helper needs none of this process's environment variables.
         .env_clear()
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()?;
+
+    // The helper writes one byte when it is ready.
     let mut ready = [0; 1];
     let Some(mut stdout) = child.stdout.take() else {
         return Err(io::Error::other("the child has no stdout"));
@@ -111,26 +121,28 @@ pub async fn freeze(lasts: Duration) -> io::Result<()> {
         Ok(Ok(_)) => {}
         Ok(Err(error)) => return Err(error),
         Err(_) => {
-            // No process would end the freeze: it does not begin.
+            // Without the helper nothing would end the freeze, so do not begin it.
             let _ = child.kill().await;
             return Err(io::Error::other("the child that is to end the freeze is not ready"));
         }
     }
 
-    let patience = sd_notify::watchdog_enabled();
+    let watchdog_timeout = sd_notify::watchdog_enabled();
 
-    // As if it began to count when the process goes on.
-    be_patient(patience.map(|patience| patience + lasts));
-    let frozen = kill_process(own, Signal::STOP);
-    be_patient(patience);
+    // Extend the watchdog's timeout by the freeze, so that it effectively starts when the process
+    // resumes.
+    be_patient(watchdog_timeout.map(|watchdog_timeout| watchdog_timeout + duration));
+    let frozen = kill_process(own_pid, Signal::STOP);
+    be_patient(watchdog_timeout);
     frozen?;
     child.wait().await.map(drop)
 }
 
-/// Has systemd wait so long for a sign of life from now on, if it waits for any.
-fn be_patient(patience: Option<Duration>) {
-    let Some(patience) = patience else { return };
-    let usec = cast::saturating::<u32>(patience.as_micros());
+/// Sets the timeout of systemd's watchdog and restarts its timer. Does nothing for `None`, which
+/// means that the watchdog is disabled.
+fn be_patient(timeout: Option<Duration>) {
+    let Some(timeout) = timeout else { return };
+    let usec = cast::saturating::<u32>(timeout.as_micros());
     // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[
         sd_notify::NotifyState::WatchdogUsec(usec),
@@ -138,7 +150,10 @@ fn be_patient(patience: Option<Duration>) {
     ]);
 }
 
-/// The child: tells that it is ready, waits, and has its parent go on.
+/// Runs the helper process that ends a freeze. Writes one byte to stdout to report that it is
+/// ready, sleeps for `after`, and then sends `SIGCONT` to the process `parent`.
+///
+/// Fails if `parent` is 0, or if writing to stdout or sending the signal fails.
 pub async fn thaw(parent: i32, after: Duration) -> io::Result<()> {
     let Some(parent) = Pid::from_raw(parent) else {
         return Err(io::Error::other("0 is no process"));
@@ -150,7 +165,7 @@ pub async fn thaw(parent: i32, after: Duration) -> io::Result<()> {
     tokio::time::sleep(after).await;
 
     for _ in 0..THAW_TIMES {
-        // Its number may be another process's by now.
+        // If the parent has exited, its process id may belong to another process by now.
         if getppid() != Some(parent) {
             return Ok(());
         }

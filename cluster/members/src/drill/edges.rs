@@ -1,8 +1,8 @@
 //! Wraps the transport to minions and the wall clock, so that drills can inject faults into them.
 //!
-//! A master whose minions are cut off goes on publishing into the void: frames are held as a
-//! network holds them, and when that is too long, every subscriber's right is withdrawn, as a
-//! connection that does not drain is cut.
+//! While a drill cuts the minions off, the master keeps publishing. The frames are buffered, as a
+//! network would buffer them. If the buffer fills up, every subscriber's capability is revoked,
+//! just as a real connection that does not drain is closed.
 
 use super::Drill;
 use bytes::Bytes;
@@ -16,18 +16,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Frames that are held for subscribers that are cut off: some minutes of keepalives, or a burst of
-/// jobs.
+/// The maximum number of frames that are buffered while a drill cuts the minions off. This covers
+/// several minutes of keepalives, or a burst of jobs.
 const FRAMES_HELD_MAX: usize = 1024;
 
-/// A wall clock that a drill may set wrong.
+/// A clock whose wall time a drill can shift. Its monotonic time is not affected.
 pub struct GuardedClock {
     inner: Arc<dyn Clock>,
     drill: Drill,
 }
 
 impl GuardedClock {
-    /// Guards `inner`.
+    /// Wraps `inner` so that the clock faults of `drill` apply to it.
     pub fn new(inner: Arc<dyn Clock>, drill: Drill) -> Self {
         Self { inner, drill }
     }
@@ -45,14 +45,14 @@ impl Clock for GuardedClock {
     }
 }
 
-/// A transport to minions that drills may cut.
+/// A transport to minions whose accepted connections and fan-out a drill can cut.
 pub struct GuardedTransport {
     inner: Arc<dyn Transport>,
     drill: Drill,
 }
 
 impl GuardedTransport {
-    /// Guards `inner`.
+    /// Wraps `inner` so that `drill` can cut the minions off.
     pub fn new(inner: Arc<dyn Transport>, drill: Drill) -> Self {
         Self { inner, drill }
     }
@@ -87,6 +87,7 @@ impl Transport for GuardedTransport {
     }
 }
 
+/// A listener whose accepted minion connections a drill can cut.
 struct GuardedListener {
     inner: Box<dyn Listener>,
     drill: Drill,
@@ -106,9 +107,11 @@ impl Listener for GuardedListener {
     }
 }
 
+/// The receiving half of a minion connection. It holds messages back while the minions are cut off.
 struct Receiver {
     inner: Box<dyn LinkReceiver>,
-    /// A message that came and may not be heard yet: cancelling a `recv` loses nothing.
+    /// A message that has arrived but is not delivered yet. It is stored here so that cancelling
+    /// `recv` does not lose it.
     held: Option<Bytes>,
     drill: Drill,
 }
@@ -120,7 +123,7 @@ impl LinkReceiver for Receiver {
             self.held = Some(self.inner.recv().await?);
         }
 
-        self.drill.pass(|suffering| suffering.cuts_minions).await;
+        self.drill.pass(|effects| effects.cuts_minions).await;
         match self.held.take() {
             Some(message) => Ok(message),
             None => self.inner.recv().await,
@@ -128,6 +131,7 @@ impl LinkReceiver for Receiver {
     }
 }
 
+/// The sending half of a minion connection. It blocks while the minions are cut off.
 struct Sender {
     inner: Box<dyn LinkSender>,
     drill: Drill,
@@ -136,18 +140,20 @@ struct Sender {
 #[async_trait::async_trait]
 impl LinkSender for Sender {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
-        self.drill.pass(|suffering| suffering.cuts_minions).await;
+        self.drill.pass(|effects| effects.cuts_minions).await;
         self.inner.send(message).await
     }
 }
 
-/// What is on its way to subscribers, and who they are.
+/// The frames that are buffered while a drill cuts the minions off, and the capabilities of the
+/// subscribers that wait for them.
 #[derive(Default)]
 struct Held {
     frames: VecDeque<Bytes>,
     admitted: BTreeSet<Capability>,
 }
 
+/// A fan-out that buffers its frames while a drill cuts the minions off.
 struct GuardedFanout {
     inner: Arc<dyn Fanout>,
     drill: Drill,
@@ -162,20 +168,20 @@ impl GuardedFanout {
 
 impl Fanout for GuardedFanout {
     fn publish(&self, frame: Bytes) {
-        let mut held = self.held.lock();
+        let mut buffer = self.held.lock();
         if self.cuts() {
-            if held.frames.len() >= FRAMES_HELD_MAX {
-                held.frames.clear();
-                for capability in std::mem::take(&mut held.admitted) {
+            if buffer.frames.len() >= FRAMES_HELD_MAX {
+                buffer.frames.clear();
+                for capability in std::mem::take(&mut buffer.admitted) {
                     self.inner.revoke(capability);
                 }
             }
 
-            held.frames.push_back(frame);
+            buffer.frames.push_back(frame);
             return;
         }
 
-        for earlier in held.frames.drain(..) {
+        for earlier in buffer.frames.drain(..) {
             self.inner.publish(earlier);
         }
 

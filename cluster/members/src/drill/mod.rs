@@ -1,26 +1,28 @@
-//! Drills, the master's side: faults that an operator asks for on a real cluster, without being
-//! root, and that end by themselves.
+//! The master's side of drills. A drill injects faults into a real cluster at an operator's
+//! request. The faults need no root privileges and end by themselves.
 //!
 //! ```text
-//!   operator ── POST /v1/drill ──▶ api ──▶ ActiveFaults (pure: one drill, its faults, their ends)
-//!                                             │ their combined effect, watched
-//!        mesh to other masters ◀─ link_faults ┤      messages held back or late, either direction
-//!        sessions, fan-out     ◀── edges ◀────┤      minions cut off
-//!        room on the disk      ◀── Quota ◀────┤      what it seems to have
-//!        wall clock            ◀── edges ◀────┤      how wrong it is
-//!        the process itself    ◀── down  ◀────┤      ended at once, frozen, started anew
-//!        the truth             ◀── undo  ◀────┘      what a vanished coordinator would have undone for the whole cluster
+//!   operator ── POST /v1/drill ──▶ api ──▶ ActiveFaults (pure: the faults and their deadlines)
+//!                                             │ their combined effect, in a watch channel
+//!        mesh to other masters ◀─ link_faults ┤   messages held back or delayed, either direction
+//!        sessions, fan-out     ◀─ wrappers ◀──┤   minions cut off
+//!        free disk space       ◀─ Quota ◀─────┤   simulated free space
+//!        wall clock            ◀─ wrappers ◀──┤   simulated offset
+//!        the process itself    ◀─ outage ◀────┤   killed, frozen or restarted
+//!        replicated state      ◀─ undo ◀──────┘   cluster-wide changes of a lost coordinator
 //! ```
 //!
-//! **Invariants.** Nothing happens unless the replicated setting `drills_allowed` is on and an
-//! operator who may administer asks. The API is never cut off: the coordinator can always revert.
-//! The dead-man timer runs here and needs no peer: a fault ends with its coordinator's lease or at
-//! its own time, whichever comes first. While no fault lasts, the whole of it costs one load of a
-//! flag a message.
+//! No fault is injected unless the replicated setting `drills_allowed` is on and the request comes
+//! from an operator with admin permission. The API is never cut off, so the coordinator (the client
+//! that runs the drill) can always revert a fault.
 //!
-//! **It refuses** to lose or change a message that was sent: what a cut holds back arrives when it
-//! ends, or the connection breaks, as with TCP through a network that drops packets. It never
-//! touches a file.
+//! Each master runs its own dead-man timer, which needs no peer. A fault ends when its
+//! coordinator's lease expires or when its own duration is over, whichever comes first. While no
+//! fault is active, this module costs one atomic load per message.
+//!
+//! This module never loses or changes a message that was sent. Messages that a cut link holds back
+//! arrive when the cut ends, unless the connection breaks first. TCP behaves the same way on a
+//! network that drops packets. This module also never touches a file.
 
 pub mod active_faults;
 pub mod down;
@@ -44,12 +46,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How often it is looked whether something is over. A dead coordinator is missed no later than
-/// this after its lease.
+/// The interval between checks for expired faults. A dead coordinator is noticed at most this long
+/// after its lease has expired.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// The request id that all masters give one write of a drill, so that it is one log entry whichever
-/// of them proposes it.
+/// Derives a request id from `parts`, which identify one write of a drill. Every master derives the
+/// same id, so the write is applied only once, whichever masters propose it.
 pub fn shared_name(parts: &[&str]) -> RequestId {
     let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 drill write");
     for part in parts {
@@ -60,21 +62,25 @@ pub fn shared_name(parts: &[&str]) -> RequestId {
     RequestId::from_bytes(bytes)
 }
 
-/// This master's part in drills. Cheap to clone.
+/// A handle to the faults that a drill has injected into this master. It is cheap to clone.
 #[derive(Clone)]
 pub struct Drill(Arc<Inner>);
 
 struct Inner {
     active_faults: Mutex<ActiveFaults>,
-    /// What the faults come to; changed under the lock of the active faults.
+    /// The combined effect of the active faults. It is only updated while `active_faults` is
+    /// locked.
     shown: watch::Sender<Arc<Suffering>>,
-    /// Whether any link has a fault: looked at for every message.
+    /// Whether any link to a master or to the minions has a fault. It is read for every message.
     busy: AtomicBool,
+    /// The simulated error of the wall clock, in microseconds.
     clock_offset_us: AtomicI64,
+    /// The simulated free disk space.
     room: Quota,
     clock: Arc<dyn Clock>,
-    /// To start anew once it has ended in order.
+    /// Whether the process should restart after its graceful shutdown.
     anew: AtomicBool,
+    /// The wall-clock time at which this master started, in Unix microseconds.
     life: u64,
 }
 
@@ -85,7 +91,7 @@ impl fmt::Debug for Drill {
 }
 
 impl Drill {
-    /// Takes part in nothing yet. `clock` is the machine's own.
+    /// Creates a handle with no active faults. `clock` must be the machine's real clock.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self(Arc::new(Inner {
             active_faults: Mutex::default(),
@@ -99,17 +105,17 @@ impl Drill {
         }))
     }
 
-    /// The machine's clock, which no fault moves.
+    /// Returns the machine's real clock, which is not affected by clock faults.
     pub fn clock(&self) -> Arc<dyn Clock> {
         Arc::clone(&self.0.clock)
     }
 
-    /// What the disk seems to have.
+    /// Returns the handle through which a drill simulates low free disk space.
     pub fn quota(&self) -> Quota {
         self.0.room.clone()
     }
 
-    /// Ends what is over, until `stop`.
+    /// Periodically reverts the faults that have expired, until `stop` is cancelled.
     pub async fn follow(self, stop: CancellationToken) {
         loop {
             let pause = if self.with(|active_faults, _| active_faults.is_idle()) {
@@ -132,34 +138,34 @@ impl Drill {
         }
     }
 
-    /// When this process began to be a master, by its own wall clock.
+    /// Returns the wall-clock time at which this master started, in Unix microseconds. The value
+    /// changes with every restart.
     pub fn life(&self) -> u64 {
         self.0.life
     }
 
-    /// Has the process start anew once it has ended in order.
+    /// Requests that the process restart after its graceful shutdown, instead of exiting.
     pub fn start_anew(&self) {
         self.0.anew.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it is to.
+    /// Returns whether a drill has requested that the process restart after its graceful shutdown.
     pub fn is_to_start_anew(&self) -> bool {
         self.0.anew.load(Ordering::Relaxed)
     }
 
-    /// Changes the active faults, and publishes their combined effect.
+    /// Calls `work` with the locked active faults and the current monotonic time, and returns its
+    /// result. Publishes the faults' combined effect if `work` changed it.
     pub fn with<T>(&self, work: impl FnOnce(&mut ActiveFaults, Duration) -> T) -> T {
         let mut active_faults = self.0.active_faults.lock();
         let result = work(&mut active_faults, self.0.clock.monotonic());
 
-        let suffering = active_faults.suffering();
-        if **self.0.shown.borrow() != suffering {
-            self.0
-                .busy
-                .store(!suffering.links.is_empty() || suffering.cuts_minions, Ordering::Relaxed);
-            self.0.clock_offset_us.store(suffering.clock_offset_us, Ordering::Relaxed);
-            self.0.room.0.store(suffering.room_sixteenths.unwrap_or(u64::MAX), Ordering::Relaxed);
-            self.0.shown.send_replace(Arc::new(suffering));
+        let effects = active_faults.suffering();
+        if **self.0.shown.borrow() != effects {
+            self.0.busy.store(!effects.links.is_empty() || effects.cuts_minions, Ordering::Relaxed);
+            self.0.clock_offset_us.store(effects.clock_offset_us, Ordering::Relaxed);
+            self.0.room.0.store(effects.room_sixteenths.unwrap_or(u64::MAX), Ordering::Relaxed);
+            self.0.shown.send_replace(Arc::new(effects));
         }
         result
     }
@@ -168,17 +174,18 @@ impl Drill {
         self.0.busy.load(Ordering::Relaxed)
     }
 
-    /// Waits until what `holds` looks for is over.
-    async fn pass(&self, holds: impl Fn(&Suffering) -> bool) {
+    /// Waits until `is_blocked` returns false for the combined effect of the active faults. Returns
+    /// immediately if there is no network fault.
+    async fn pass(&self, is_blocked: impl Fn(&Suffering) -> bool) {
         if !self.is_busy() {
             return;
         }
-        let mut shown = self.0.shown.subscribe();
-        // The sender lives as long as this handle does.
-        let _ = shown.wait_for(|suffering| !holds(suffering)).await;
+        let mut receiver = self.0.shown.subscribe();
+        // This cannot fail, because `self` keeps the sender alive.
+        let _ = receiver.wait_for(|effects| !is_blocked(effects)).await;
     }
 
-    /// How late what is said to `peer` arrives.
+    /// Returns the delay that the active faults add to messages sent to `peer`.
     fn delay_to(&self, peer: MasterId) -> Duration {
         if !self.is_busy() {
             return Duration::ZERO;

@@ -1,10 +1,10 @@
 //! Cleans up after a drill whose coordinator is gone and has left a cluster-wide change behind: a
 //! key still rejected, a master still drained. Every master that took part undoes it.
 //!
-//! **Invariants.** Nothing is undone that is not so any more, and only what the drill named: this
-//! key, that master. All masters name their attempts alike, so that together they make one entry of
-//! the log. An attempt that fails is made again for as long as this master runs: without a quorum
-//! no master can do better.
+//! A change is undone only if it is still in effect, and only for the exact key or master that the
+//! drill named. All masters derive the same request id for an attempt, so their attempts take
+//! effect only once. A failed attempt is retried for as long as this master runs, because no master
+//! can do better without a quorum.
 
 use super::{Drill, shared_name};
 use crate::membership::change::MemberAdmin;
@@ -21,10 +21,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Pause between two looks at the active faults, and between two attempts.
+/// The interval between checks for abandoned changes, and between attempts to undo one.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How long one attempt may take.
+/// The timeout for each consensus operation in an attempt to undo a change.
 const ATTEMPT_WITHIN: Duration = Duration::from_secs(5);
 
 /// The parts of a master that undoing a drill acts on.
@@ -37,16 +37,17 @@ pub struct Cleanup {
     pub files: Files,
 }
 
-/// One thing that is left to do.
+/// A cluster-wide change that a drill abandoned and that this master still has to undo.
 struct Left {
     drill: String,
     undo: Undo,
     attempts: u32,
 }
 
-/// Undoes what falls to this master, until `stop`.
+/// Undoes the cluster-wide changes of drills whose coordinator is gone, until `stop` is cancelled.
+/// Makes one attempt per interval, and retries failed attempts indefinitely.
 pub async fn follow(drill: Drill, cleanup: Cleanup, stop: CancellationToken) {
-    let mut left: VecDeque<Left> = VecDeque::new();
+    let mut queue: VecDeque<Left> = VecDeque::new();
     loop {
         tokio::select! {
             () = cleanup.consensus.next_period(LOOK_EVERY) => {}
@@ -59,32 +60,36 @@ pub async fn follow(drill: Drill, cleanup: Cleanup, stop: CancellationToken) {
                 count = undos.len(),
                 "a drill's coordinator is gone: the masters undo the changes that it left"
             );
-            left.extend(undos.into_iter().map(|undo| Left {
+            queue.extend(undos.into_iter().map(|undo| Left {
                 drill: drill.clone(),
                 undo,
                 attempts: 0,
             }));
         }
 
-        let Some(mut next) = left.pop_front() else { continue };
-        let Some(undone) = stop.run_until_cancelled(cleanup.undo(&next)).await else { return };
-        match undone {
+        // Try the oldest change. If that fails, it goes to the back of the queue.
+        let Some(mut next) = queue.pop_front() else { continue };
+        let Some(result) = stop.run_until_cancelled(cleanup.undo(&next)).await else { return };
+        match result {
             Ok(()) => {
                 tracing::warn!(drill = next.drill, undo = %next.undo, "undid a change that a drill left")
             }
-            Err(cause) => {
-                tracing::warn!(drill = next.drill, undo = %next.undo, cause, "not undone yet");
+            Err(reason) => {
+                tracing::warn!(drill = next.drill, undo = %next.undo, cause = reason, "not undone yet");
                 next.attempts += 1;
-                left.push_back(next);
+                queue.push_back(next);
             }
         }
     }
 }
 
 impl Cleanup {
-    async fn undo(&self, left: &Left) -> Result<(), String> {
-        let actor = Actor { name: format!("drill {}", left.drill), role: Role::Admin, token: None };
-        match &left.undo {
+    /// Makes one attempt to undo a change. Succeeds without a write if the change is no longer in
+    /// effect.
+    async fn undo(&self, pending: &Left) -> Result<(), String> {
+        let actor =
+            Actor { name: format!("drill {}", pending.drill), role: Role::Admin, token: None };
+        match &pending.undo {
             Undo::Undrain { master } => {
                 let consensus = &self.consensus;
                 let presence = &self.presence;
@@ -100,16 +105,16 @@ impl Cleanup {
                 };
 
                 admin
-                    .change(&request, left.name())
+                    .change(&request, pending.name())
                     .await
                     .map(drop)
                     .map_err(|failure| failure.message)
             }
             Undo::Accept { minion, fingerprint } => {
-                // What was decided a moment ago, at whichever master, counts.
+                // Catch up with the log first, in case another master changed the key a moment ago.
                 self.consensus.confirm(ATTEMPT_WITHIN).await.map_err(|error| error.to_string())?;
-                let held = self.consensus.tables().key(minion);
-                if held.is_none_or(|key| {
+                let current_key = self.consensus.tables().key(minion);
+                if current_key.is_none_or(|key| {
                     key.fingerprint() != *fingerprint || key.state != KeyState::Rejected
                 }) {
                     return Ok(());
@@ -118,11 +123,11 @@ impl Cleanup {
                 let keys = vec![(minion.clone(), *fingerprint)];
                 let by = actor.name.clone();
                 let command = Command::Key(KeyCommand::Accept { keys, by });
-                let write = ProposeRequest::control(command)
-                    .with_id(left.name())
+                let proposal = ProposeRequest::control(command)
+                    .with_id(pending.name())
                     .on_behalf_of(actor)
                     .within(ATTEMPT_WITHIN);
-                let proposed = self.consensus.propose(write).await;
+                let proposed = self.consensus.propose(proposal).await;
                 proposed
                     .map_err(|error| error.to_string())?
                     .applied
@@ -134,7 +139,7 @@ impl Cleanup {
 }
 
 impl Left {
-    /// The name of this attempt.
+    /// Returns the request id of the current attempt. Every master derives the same id.
     fn name(&self) -> RequestId {
         shared_name(&["undo", &self.drill, &self.undo.to_string(), &self.attempts.to_string()])
     }

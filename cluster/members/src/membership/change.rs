@@ -1,13 +1,15 @@
-//! Carries what an operator asks for into the truth, at whichever master was asked, and waits for
-//! the group to follow.
+//! Executes an operator's membership change on the master that received the request, and waits for
+//! the Raft group to follow.
 //!
 //! ```text
-//!   confirm (ReadIndex) ─▶ plan ─▶ nothing to do: so it is · refused: why · else Directory + 1, compare and set ─▶ wait
+//!   confirm (ReadIndex) ─▶ plan ─┬─▶ refused: return the reason
+//!                                ├─▶ already in the master list ────────────────┬─▶ wait
+//!                                └─▶ compare-and-set the next master list ──────┘
 //! ```
 //!
-//! **Invariants.** The plan is made upon everything that is committed. A change that has been made
-//! already is answered as done, whichever request made it. Another change in between is a conflict
-//! that names both versions, and nothing is written.
+//! The plan is based on everything that is committed. A change that is already in effect is
+//! reported as done, whichever request made it. If the master list has changed since the operator
+//! saw the plan, nothing is written, and the conflict error names both versions.
 
 use super::plan::{Plan, Situation};
 use crate::master_list::{self, PlaceError};
@@ -27,50 +29,59 @@ use saltern_wire::{MasterId, RequestId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a majority may take to say what is committed.
+/// The maximum time to wait for a majority to confirm the commit index.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 
-/// How long the group is waited for: a client waits twelve seconds for the first byte of an answer,
-/// and asks again.
+/// The maximum time that a request waits for a membership change to take effect. It is below the
+/// twelve seconds after which a client gives up on the first byte of a response and retries.
 const FOLLOW_WITHIN: Duration = Duration::from_secs(7);
 
-/// Pause between two looks at the group.
+/// The maximum interval between two checks of the Raft group's state.
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
-/// How long another master may take to lead.
+/// The maximum time to wait for another master to take over leadership.
 const LEAD_WITHIN: Duration = Duration::from_secs(5);
 
-/// Who is asked, and what it knows.
+/// The parts of a master that are needed to execute one membership request, and the caller who made
+/// it.
 pub struct MemberAdmin<'a> {
-    /// Where the change is proposed.
+    /// The handle through which the change is proposed.
     pub consensus: &'a Consensus,
-    /// Which masters lack revisions of files.
+    /// The file server, used to find masters that lack revisions of files.
     pub files: &'a Files,
-    /// Which minions a change would move.
+    /// The record of attached minions, used to count the minions that a change would move.
     pub presence: &'a Presence,
-    /// On whose behalf; `None` for the master itself.
+    /// The caller on whose behalf the change is made, or `None` for the master itself.
     pub actor: Option<Actor>,
 }
 
 impl MemberAdmin<'_> {
-    /// Works a change out, and makes it unless only the plan was asked for.
+    /// Plans a membership change and, unless the request is a dry run, commits it. Then waits a few
+    /// seconds for the change to take effect. The response states what is still pending.
+    ///
+    /// Fails with `NotFound` if the request does not identify a master, and with `Conflict` if the
+    /// change is unsafe or the master list has changed meanwhile. Also fails without a quorum.
     pub async fn change(
         &self,
         request: &MemberRequest,
-        name: RequestId,
+        request_id: RequestId,
     ) -> Result<MemberAnswer, ApiError> {
         self.consensus.confirm(CONFIRM_WITHIN).await?;
         let master_list = self.master_list()?;
         let plan = self.plan(&master_list, request).await?;
+
         if request.dry_run {
             let waits_for = self.waits_for(&plan, &master_list);
             return Ok(MemberAnswer { complete: waits_for.is_none(), waits_for, plan: plan.view });
         }
-        if let Some(cause) = &plan.view.refused {
-            return Err(ApiError::new(ApiErrorCode::Conflict, cause.clone()));
+        if let Some(reason) = &plan.view.refused {
+            return Err(ApiError::new(ApiErrorCode::Conflict, reason.clone()));
         }
 
+        // Without a new master list, the change is already committed and may only need to finish.
         let Some(next) = &plan.next else { return self.follow(plan).await };
+
+        // Reject the change if the operator approved a plan for another version of the master list.
         if let Some((generation, version)) =
             request.master_list.filter(|planned| *planned != plan.view.master_list)
         {
@@ -84,32 +95,40 @@ impl MemberAdmin<'_> {
             return Err(ApiError::new(ApiErrorCode::Conflict, message));
         }
 
-        self.put(next, name).await?;
+        self.put(next, request_id).await?;
         self.follow(plan).await
     }
 
-    /// Who is to lead, and how it went.
+    /// Transfers leadership to the requested master, or to a suitable voter if the request names
+    /// none. Waits until the leader has changed. A dry run only validates the target.
+    ///
+    /// Fails with `NotFound` if the target is unknown, with `Conflict` if the target cannot lead or
+    /// the handover cannot start, and with `Unknown` if no new leader appears in time. Also fails
+    /// without a quorum.
     pub async fn transfer(&self, request: &TransferRequest) -> Result<TransferAnswer, ApiError> {
         self.consensus.confirm(CONFIRM_WITHIN).await?;
         let master_list = self.master_list()?;
-        let began = self.consensus.clock().monotonic();
+
+        let started = self.consensus.clock().monotonic();
         let from = self
             .consensus
             .quorum()
             .leader
             .ok_or_else(|| no_leader("no master leads at the moment"))?;
         let to = match &request.to {
-            Some(wanted) => Some(self.fit_to_lead(&master_list, wanted)?),
+            Some(target) => Some(self.fit_to_lead(&master_list, target)?),
             None => None,
         };
-        let name = |id: MasterId| saltern_wire::master::master_name(Some(&master_list), id);
+
+        let name_of = |id: MasterId| saltern_wire::master::master_name(Some(&master_list), id);
         if to == Some(from) || request.dry_run {
-            let to = to.map_or_else(|| "a voter that keeps up".into(), name);
-            return Ok(TransferAnswer { from: name(from), to, changed: false, took_ms: 0 });
+            let to = to.map_or_else(|| "a voter that keeps up".into(), name_of);
+            return Ok(TransferAnswer { from: name_of(from), to, changed: false, took_ms: 0 });
         }
 
+        // Only the leader can start the handover, so forward the request if another master leads.
         let successor = if from == self.consensus.id() {
-            hand_over_here(self.consensus, to).await.map_err(|cause| no_leader(&cause))?
+            hand_over_here(self.consensus, to).await.map_err(|reason| no_leader(&reason))?
         } else {
             match self
                 .consensus
@@ -118,8 +137,8 @@ impl MemberAdmin<'_> {
                 .await
             {
                 Ok(Response::HandingOver(Ok(successor))) => successor,
-                Ok(Response::HandingOver(Err(cause)) | Response::Failed(cause)) => {
-                    return Err(no_leader(&cause));
+                Ok(Response::HandingOver(Err(reason)) | Response::Failed(reason)) => {
+                    return Err(no_leader(&reason));
                 }
                 Ok(_) => {
                     return Err(no_leader(
@@ -130,34 +149,42 @@ impl MemberAdmin<'_> {
             }
         };
 
-        let led = async {
+        // Wait until this master learns of a different leader.
+        let leader_changed = async {
             while self.consensus.quorum().leader.is_none_or(|leader| leader == from) {
                 self.consensus.group().changed(LOOK_EVERY).await;
             }
         };
 
-        if tokio::time::timeout(LEAD_WITHIN, led).await.is_err() {
+        if tokio::time::timeout(LEAD_WITHIN, leader_changed).await.is_err() {
             let message = format!(
                 "{} was asked to lead and does not yet: look at `saltern cluster status`",
-                name(successor)
+                name_of(successor)
             );
             return Err(ApiError::new(ApiErrorCode::Unknown, message));
         }
 
         let leader = self.consensus.quorum().leader.unwrap_or(successor);
-        let took = self.consensus.clock().monotonic().saturating_sub(began);
+        let took = self.consensus.clock().monotonic().saturating_sub(started);
         let took_ms = cast::millis(took);
-        Ok(TransferAnswer { from: name(from), to: name(leader), changed: leader != from, took_ms })
+        Ok(TransferAnswer {
+            from: name_of(from),
+            to: name_of(leader),
+            changed: leader != from,
+            took_ms,
+        })
     }
 
-    fn fit_to_lead(&self, master_list: &MasterList, wanted: &str) -> Result<MasterId, ApiError> {
-        let record = self.situation(master_list).find(wanted).cloned();
+    /// Returns the id of the master that `target` identifies, after checking that it can take over
+    /// leadership: it must vote, be reachable and not be draining.
+    fn fit_to_lead(&self, master_list: &MasterList, target: &str) -> Result<MasterId, ApiError> {
+        let record = self.situation(master_list).find(target).cloned();
         let record =
             record.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
-        let refuse = |cause: &str| {
+        let refuse = |reason: &str| {
             Err(ApiError::new(
                 ApiErrorCode::Conflict,
-                format!("{} cannot lead: {cause}", record.name),
+                format!("{} cannot lead: {reason}", record.name),
             ))
         };
 
@@ -174,6 +201,8 @@ impl MemberAdmin<'_> {
         Ok(record.id)
     }
 
+    /// Plans the requested change against the current state of the cluster. For a removal, also
+    /// checks which files could be lost and which secrets the master could read.
     async fn plan(
         &self,
         master_list: &MasterList,
@@ -189,26 +218,32 @@ impl MemberAdmin<'_> {
             planned.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
         if request.change == MemberChange::Remove {
             protect_last_copies(&mut plan, &survey);
+
+            // Warn that the removed master may remember the values of secrets.
             let secrets = self
                 .consensus
                 .tables()
                 .sealed_secrets()
                 .map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
             let names: Vec<String> = secrets.into_iter().map(|secret| secret.record.name).collect();
-            let known = format!(
-                "it could read these secrets; give them new values afterwards: {}",
-                names.join(", ")
-            );
-            plan.view.warnings.extend((!names.is_empty()).then_some(known));
+            if !names.is_empty() {
+                plan.view.warnings.push(format!(
+                    "it could read these secrets; give them new values afterwards: {}",
+                    names.join(", ")
+                ));
+            }
         }
 
         Ok(plan)
     }
 
+    /// Collects the facts about the cluster that planning needs. The set of masters that lack files
+    /// is left empty, because filling it requires asking the other masters.
     fn situation<'a>(&self, master_list: &'a MasterList) -> Situation<'a> {
         let status = self.consensus.status();
         let group = self.consensus.group().leader_state();
 
+        // A member's lag is measured against the longest log that any member has reported.
         let newest = status
             .members
             .iter()
@@ -217,10 +252,8 @@ impl MemberAdmin<'_> {
             .max();
 
         let lag = |member: &saltern_consensus::handle::RaftMember| {
-            Some((
-                member.id,
-                newest.zip(member.last_log).map(|(newest, last)| newest.saturating_sub(last))?,
-            ))
+            let entries_behind = newest?.saturating_sub(member.last_log?);
+            Some((member.id, entries_behind))
         };
 
         let minions = master_list
@@ -239,6 +272,8 @@ impl MemberAdmin<'_> {
         }
     }
 
+    /// Returns the current master list. Fails with `NoQuorum` if this master has not received one
+    /// yet.
     fn master_list(&self) -> Result<MasterList, ApiError> {
         let signed = self.consensus.tables().master_list();
         let message =
@@ -249,20 +284,20 @@ impl MemberAdmin<'_> {
         })
     }
 
-    /// Puts the planned master list in place, or says who was quicker.
-    async fn put(&self, next: &MasterList, name: RequestId) -> Result<(), ApiError> {
-        match master_list::place(self.consensus, self.actor.clone(), next, Some(name)).await {
+    /// Commits `next` as the new master list. Fails with `Conflict` if a concurrent change won.
+    async fn put(&self, next: &MasterList, request_id: RequestId) -> Result<(), ApiError> {
+        match master_list::place(self.consensus, self.actor.clone(), next, Some(request_id)).await {
             Ok(()) => Ok(()),
-            // It is decided on. The leader has it signed, and the waiting operator is told what is
-            // missing.
+            // The change is committed but not signed yet. The leader will get it signed, and the
+            // response tells the operator what is still pending.
             Err(PlaceError::Unsigned(error)) => {
                 tracing::warn!(%error, "a master list that was decided on waits to be signed");
                 Ok(())
             }
-            Err(PlaceError::Refused(CommandError::Conflict(cause))) => {
+            Err(PlaceError::Refused(CommandError::Conflict(reason))) => {
                 let message = format!(
                     "another change of the masters was made at the same moment and won; \
-                     nothing of yours was done ({cause}). \
+                     nothing of yours was done ({reason}). \
                      Look at `saltern cluster status` and ask again"
                 );
                 Err(ApiError::new(ApiErrorCode::Conflict, message))
@@ -273,7 +308,8 @@ impl MemberAdmin<'_> {
         }
     }
 
-    /// Waits, for a while, until the group is what the change wants.
+    /// Waits until the planned change has taken full effect, or until a timeout. The response
+    /// states which of the two happened.
     async fn follow(&self, plan: Plan) -> Result<MemberAnswer, ApiError> {
         let deadline = self.consensus.clock().monotonic() + FOLLOW_WITHIN;
         loop {
@@ -286,17 +322,18 @@ impl MemberAdmin<'_> {
         }
     }
 
-    /// What is still under way of a change that the master list names; `None` if nothing.
+    /// Describes the part of the planned change that has not taken effect yet. Returns `None` if
+    /// the change is complete.
     fn waits_for(&self, plan: &Plan, master_list: &MasterList) -> Option<String> {
         let view = &plan.view;
         let group = self.consensus.group().leader_state();
         let id = view.master;
 
         let name = &view.name;
-        let votes = group.voters.contains(&id);
+        let is_voter = group.voters.contains(&id);
         let role = master_list.master(id).map(|record| record.role);
         match view.change {
-            MemberChange::Promote if votes && role == Some(Role::Voter) => None,
+            MemberChange::Promote if is_voter && role == Some(Role::Voter) => None,
             MemberChange::Promote => {
                 let lag = self.situation(master_list).lag.get(&id).copied();
                 Some(match lag {
@@ -304,7 +341,9 @@ impl MemberAdmin<'_> {
                     Some(_) | None => format!("{name} does not vote yet"),
                 })
             }
-            MemberChange::Demote if !votes && !group.joint && role == Some(Role::Learner) => None,
+            MemberChange::Demote if !is_voter && !group.joint && role == Some(Role::Learner) => {
+                None
+            }
             MemberChange::Demote if self.consensus.quorum().leader == Some(id) => {
                 Some(format!("{name} still leads"))
             }
@@ -312,7 +351,7 @@ impl MemberAdmin<'_> {
             MemberChange::Remove if master_list.master(id).is_some() => {
                 Some(format!("the master list still names {name}"))
             }
-            MemberChange::Remove if votes || group.learners.contains(&id) || group.joint => {
+            MemberChange::Remove if is_voter || group.learners.contains(&id) || group.joint => {
                 Some(format!("{name} is still a member of the group"))
             }
             MemberChange::Remove => self.waits_for_secret(),
@@ -329,6 +368,8 @@ impl MemberAdmin<'_> {
         }
     }
 
+    /// Describes the pending rotation of the state secret that follows a removal. Returns `None` if
+    /// no rotation is pending or the tables cannot be read.
     fn waits_for_secret(&self) -> Option<String> {
         let secrets = self.consensus.tables().secrets().ok()?;
         (secrets.wanted > secrets.epoch).then(|| {
@@ -337,7 +378,11 @@ impl MemberAdmin<'_> {
     }
 }
 
-/// Hands leadership over at the leader. Gives who is going to lead.
+/// Starts a transfer of leadership from this master to `to`, or to a suitable voter if `to` is
+/// `None`. Returns the id of the successor.
+///
+/// Fails if this master is not the leader, if no voter is suitable, or if Raft rejects the
+/// transfer.
 pub async fn hand_over_here(
     consensus: &Consensus,
     to: Option<MasterId>,
@@ -346,19 +391,24 @@ pub async fn hand_over_here(
         return Err("this master does not lead (any more): try again".into());
     }
 
-    let none_fits = "no other voter keeps up, answers and stays: look at `saltern cluster status`";
-    let successor = to.or_else(|| super::drain::choose_successor(consensus)).ok_or(none_fits)?;
+    let no_successor =
+        "no other voter keeps up, answers and stays: look at `saltern cluster status`";
+    let successor = to.or_else(|| super::drain::choose_successor(consensus)).ok_or(no_successor)?;
     tracing::info!(%successor, "handing leadership over, as an operator asked");
     consensus.group().transfer(successor).await.map_err(|error| error.to_string())?;
     Ok(successor)
 }
 
-fn no_leader(cause: &str) -> ApiError {
-    ApiError::new(ApiErrorCode::Conflict, format!("leadership was not handed over: {cause}"))
+/// Builds the `Conflict` error for a leadership transfer that did not happen.
+fn no_leader(reason: &str) -> ApiError {
+    ApiError::new(ApiErrorCode::Conflict, format!("leadership was not handed over: {reason}"))
 }
 
-/// A master that does not answer may have the revisions that all others lack. Its removal waits
-/// while one of them is current.
+/// Guards a planned removal against the loss of files. If the master to remove is unreachable, it
+/// may hold the last copy of revisions that all other masters lack.
+///
+/// Refuses the plan if such a revision is the current one of its environment. Adds only a warning
+/// if all of them are older revisions.
 fn protect_last_copies(plan: &mut Plan, survey: &Survey) {
     let view = &mut plan.view;
     let lost = survey.lost_revisions();

@@ -1,19 +1,19 @@
-//! How a master leaves without interrupting service: its minions are asked to move, one after the
-//! other.
+//! Lets a master leave without interrupting service, by asking its minions to move to other masters
+//! one after another.
 //!
-//! There are two cases. A master whose master list entry says *draining* moves its minions over
-//! `drain_spread_ms` and goes on as a member ([`follow`]); one that was asked to end moves them
-//! within about a second ([`leave`]), hands leadership over, and waits for the proposals that
-//! callers wait for. A minion that is asked to move attaches to another master and asks again there
-//! for whatever had no answer; its jobs run in processes of their own and hear nothing.
+//! There are two cases. A master that the master list marks as *draining* spreads the moves over
+//! `drain_spread_ms` and remains a member ([`move_minions_while_draining`]). A master that is
+//! shutting down moves its minions within about a second, hands over leadership, and waits for
+//! pending proposals ([`prepare_shutdown`]).
 //!
-//! An accepted minion is asked to *move*: it reaches the other master before it leaves this one,
-//! and stays if it reaches none. One that still waits for acceptance is sent away, and finds
-//! another master by itself.
+//! A minion that moves attaches to another master and repeats its unanswered requests there. Its
+//! jobs run in separate processes and are not affected. An accepted minion connects to the other
+//! master before it leaves this one, and stays if it reaches none. A minion that still waits for
+//! acceptance is disconnected and finds another master by itself.
 //!
-//! **Invariants.** A minion is asked once, and left alone for a while if it is still, or again,
-//! here: it knows no other master that it reaches. No minion is asked while no other master
-//! answers. A small fleet moves in less than the full time.
+//! A minion that stays or comes back after a request evidently cannot reach another master, so it
+//! is left alone for a while. No minion is asked to move while no other master is reachable. A
+//! small fleet moves in less than the full time.
 
 use super::reconcile::{View, successor};
 use saltern_consensus::handle::Consensus;
@@ -28,68 +28,77 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Pause between two looks.
+/// The interval between two checks while a drain or a leadership transfer is in progress.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long a minion that was asked to move stays away, in milliseconds; then it may come back if
-/// it finds no other master.
+/// The time that a minion which a drain has disconnected must stay away, in milliseconds. After
+/// that it may reconnect if it has found no other master.
 const STAY_AWAY_MS: u64 = 10_000;
 
-/// Time for each minion of a drain, until all of them together take as long as `drain_spread_ms`
-/// says: a thousand minions and more take that, ten a third of a second.
+/// The time that a drain takes per minion, until the total reaches `drain_spread_ms`. With the
+/// default setting, a thousand or more minions take the full time, and ten take a third of a
+/// second.
 const SPREAD_PER_MINION: Duration = Duration::from_millis(30);
 
-/// How long a minion may take to move, in milliseconds.
+/// The time that a minion is given to move to another master, in milliseconds.
 const MOVE_WITHIN_MS: u64 = 10_000;
 
-/// How long a minion that was asked and did not move is left alone.
+/// The time before a minion that was asked to move, and did not, is asked again.
 const ASK_AGAIN: Duration = Duration::from_secs(15);
 
-/// How long a master that ends waits for minions that are on their way.
+/// The maximum time that a master which is shutting down waits for its minions to finish moving.
 const MOVED_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long a minion that came meanwhile is left alone: one that reaches no other master works here
-/// for as long. Most of them had not heard of the drain yet, and are what the end of it waits for.
+/// The time for which a minion that attached during a drain is not asked to move. A minion that
+/// reaches no other master can work here for this long. Most such minions simply had not learnt of
+/// the drain yet, and they are the ones that delay its completion.
 const CAME_BACK: Duration = Duration::from_secs(15);
 
-/// How long a master that ends takes for its minions: a millisecond each, and not more than this.
+/// The maximum time over which a master that is shutting down spreads the moves of its minions.
+/// Below this limit, it takes one millisecond per minion.
 const LEAVE_SPREAD_MAX: Duration = Duration::from_secs(1);
 
-/// How long a master that ends waits until another one leads.
+/// The maximum time that a leader which is shutting down waits for its successor to take over.
 const HAND_OVER_WITHIN: Duration = Duration::from_millis(1_500);
 
-/// How long a master that ends waits for the proposals that callers wait for.
+/// The maximum time that a master which is shutting down waits for its pending proposals.
 const FINISH_WITHIN: Duration = Duration::from_secs(2);
 
-/// How many of `all` minions are to have been asked after `elapsed` of `spread`. Pure.
-pub fn share(all: usize, elapsed: Duration, spread: Duration) -> usize {
+/// Returns how many of `total` minions should have been asked to move after `elapsed`, if the
+/// requests are spread evenly over `spread`. Rounds up.
+pub fn share(total: usize, elapsed: Duration, spread: Duration) -> usize {
     if elapsed >= spread {
-        return all;
+        return total;
     }
     let asked =
-        (all as u128).saturating_mul(elapsed.as_millis()).div_ceil(spread.as_millis().max(1));
-    usize::try_from(asked).unwrap_or(all).min(all)
+        (total as u128).saturating_mul(elapsed.as_millis()).div_ceil(spread.as_millis().max(1));
+    usize::try_from(asked).unwrap_or(total).min(total)
 }
 
-/// How long a drain of so many minions takes, if many take `most`. Pure.
-pub fn spread(minions: usize, most: Duration) -> Duration {
+/// Returns how long a drain of `minions` minions takes: a fixed time per minion, but at most `max`.
+pub fn spread(minions: usize, max: Duration) -> Duration {
     let minions = cast::saturating::<u32>(minions);
-    SPREAD_PER_MINION.saturating_mul(minions).min(most)
+    SPREAD_PER_MINION.saturating_mul(minions).min(max)
 }
 
-/// One drain.
+/// The progress of a drain, which moves this master's minions to other masters.
 struct Drain {
+    /// The monotonic time at which the drain began.
     since: Duration,
-    /// Minions that were attached when it began.
+    /// The number of minions that were attached when the drain began.
     all: usize,
+    /// The number of minions that have been asked to move so far.
     count: usize,
     asking: Asking,
 }
 
-/// Whom a drain has asked to move.
+/// The sender of a drain's move requests. It remembers which minions it has asked recently.
 struct Asking {
+    /// The cluster time at which the drain began.
     began: LogicalTime,
+    /// The monotonic time at which each session was last asked to move.
     asked: BTreeMap<SessionId, Duration>,
+    /// The reason that is sent to minions which are disconnected.
     reason: &'static str,
 }
 
@@ -98,24 +107,34 @@ impl Asking {
         Self { began, asked: BTreeMap::new(), reason }
     }
 
-    /// Asks up to `due` minions to move: those who were here before it began, and those who came
-    /// back and have been here for long. Sessions that wait end: their minions let them wait
-    /// elsewhere.
-    fn ask(&mut self, sessions: &Sessions, due: usize, time: LogicalTime, now: Duration) -> usize {
-        if due == 0 {
+    /// Asks up to `limit` minions to move to another master, and returns how many it asked.
+    ///
+    /// A minion is eligible if it attached before the drain began, or has been attached for a grace
+    /// period since. Sessions that are only waiting are closed instead, so that their minions wait
+    /// at another master. `cluster_time` is the logical time, and `now` is monotonic.
+    fn ask(
+        &mut self,
+        sessions: &Sessions,
+        limit: usize,
+        cluster_time: LogicalTime,
+        now: Duration,
+    ) -> usize {
+        if limit == 0 {
             return 0;
         }
 
-        let all = sessions.roster().list();
+        let attached = sessions.roster().list();
         let began = self.began;
-        let to_move = |since: LogicalTime| since <= began || time.since(since) >= CAME_BACK;
+        let is_eligible =
+            |since: LogicalTime| since <= began || cluster_time.since(since) >= CAME_BACK;
         self.asked.retain(|_, at| now.saturating_sub(*at) < ASK_AGAIN);
 
         let mut count = 0;
-        for session in
-            all.iter().filter(|session| !session.send_queue.is_ended() && to_move(session.since))
+        for session in attached
+            .iter()
+            .filter(|session| !session.send_queue.is_ended() && is_eligible(session.since))
         {
-            if count == due {
+            if count == limit {
                 break;
             }
             if self.asked.contains_key(&session.id) {
@@ -124,12 +143,12 @@ impl Asking {
 
             if session.seat.is_some() {
                 self.asked.insert(session.id, now);
-                let wish = ToMinion::Move {
+                let message = ToMinion::Move {
                     to: None,
                     reason: MoveReason::Drain,
                     within_ms: MOVE_WITHIN_MS,
                 };
-                session.send_queue.push(Arc::new(wish));
+                session.send_queue.push(Arc::new(message));
             } else {
                 let bye =
                     ToMinion::Bye { reason: self.reason.into(), retry_after_ms: STAY_AWAY_MS };
@@ -143,7 +162,8 @@ impl Asking {
     }
 }
 
-/// Moves minions away for as long as the master list says that this master is draining.
+/// Moves minions to other masters whenever the master list marks this master as draining. Runs
+/// until `stop` is cancelled.
 pub async fn follow(consensus: Consensus, sessions: Sessions, stop: CancellationToken) {
     let mut drain: Option<Drain> = None;
     loop {
@@ -159,6 +179,7 @@ pub async fn follow(consensus: Consensus, sessions: Sessions, stop: Cancellation
             continue;
         }
 
+        // The minions have nowhere to go unless another master is reachable.
         if consensus.reachable().len() < 2 {
             continue;
         }
@@ -176,21 +197,25 @@ pub async fn follow(consensus: Consensus, sessions: Sessions, stop: Cancellation
             }
         });
 
+        // Ask as many minions as are due by now, so that the moves are spread evenly.
         let spread =
             spread(drain.all, Duration::from_millis(consensus.tables().settings().drain_spread_ms));
         let due =
             share(drain.all, now.saturating_sub(drain.since), spread).saturating_sub(drain.count);
         drain.count += drain.asking.ask(&sessions, due, consensus.now(), now);
         if drain.count >= drain.all {
-            // Those who attached meanwhile are few; they are asked once their time here is over.
+            // Only a few minions attach during a drain. Ask each as soon as its grace period is
+            // over.
             drain.asking.ask(&sessions, usize::MAX, consensus.now(), now);
         }
     }
 }
 
-/// Makes this master ready to end: another one leads, its minions are elsewhere, and every pending
-/// write has an answer. Each under a bound: what is not done by then is what a crash would leave,
-/// which is safe.
+/// Prepares this master for a graceful shutdown: hands over leadership, moves the minions to other
+/// masters, and waits for pending writes.
+///
+/// Each step has a timeout. An unfinished step leaves the same state as a crash would, which is
+/// safe.
 pub async fn leave(consensus: &Consensus, sessions: &Sessions) {
     sessions.close();
     tokio::join!(hand_over(consensus), move_all(consensus, sessions));
@@ -208,6 +233,8 @@ pub async fn leave(consensus: &Consensus, sessions: &Sessions) {
     }
 }
 
+/// Transfers leadership to another voter if this master leads, and waits briefly for the transfer.
+/// Failures are only logged.
 async fn hand_over(consensus: &Consensus) {
     let group = consensus.group().leader_state();
     if !group.is_self || group.voters.len() < 2 {
@@ -218,7 +245,8 @@ async fn hand_over(consensus: &Consensus) {
         Some(successor) => {
             tracing::info!(%successor, "handing leadership over before ending");
             if let Err(error) = consensus.group().transfer(successor).await {
-                return tracing::warn!(%error, "leadership was not handed over");
+                tracing::warn!(%error, "leadership was not handed over");
+                return;
             }
 
             let handed = async {
@@ -239,7 +267,8 @@ async fn hand_over(consensus: &Consensus) {
     }
 }
 
-/// Who is to lead instead of this master, which leads.
+/// Chooses the voter to which this master, as the leader, should hand over leadership. Returns
+/// `None` if no voter is suitable.
 pub(crate) fn choose_successor(consensus: &Consensus) -> Option<saltern_wire::MasterId> {
     let master_list = consensus.tables().master_list()?.peek().ok()?;
     let group = consensus.group().leader_state();
@@ -253,28 +282,31 @@ pub(crate) fn choose_successor(consensus: &Consensus) -> Option<saltern_wire::Ma
     })
 }
 
+/// Asks all minions to move to other masters before a shutdown, and waits briefly until they have.
+/// Does nothing if no other master is reachable.
 async fn move_all(consensus: &Consensus, sessions: &Sessions) {
     if consensus.reachable().len() < 2 {
         return;
     }
 
-    let all = sessions.roster().list().len();
-    let mut asking = Asking::new(consensus.now(), "this master ends");
+    let total = sessions.roster().list().len();
+    let mut mover = Asking::new(consensus.now(), "this master ends");
 
-    let spread = Duration::from_millis(cast::saturating::<u64>(all)).min(LEAVE_SPREAD_MAX);
-    let since = consensus.clock().monotonic();
+    // Spread the requests over one millisecond per minion. Stop early if no minion is left to ask.
+    let spread = Duration::from_millis(cast::saturating::<u64>(total)).min(LEAVE_SPREAD_MAX);
+    let started = consensus.clock().monotonic();
     let mut asked = 0;
-    while asked < all {
+    while asked < total {
         let now = consensus.clock().monotonic();
-        let due = share(all, now.saturating_sub(since), spread).saturating_sub(asked);
-        if asking.ask(sessions, due, consensus.now(), now) == 0 && due > 0 {
+        let due = share(total, now.saturating_sub(started), spread).saturating_sub(asked);
+        if mover.ask(sessions, due, consensus.now(), now) == 0 && due > 0 {
             break;
         }
         asked += due;
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 
-    // A minion on its way to another master works through this one until it is there.
+    // A moving minion keeps using this master until it has attached to the other one.
     let moved = async {
         while sessions.roster().counts().accepted > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -1,29 +1,31 @@
-//! The life of the members: what operators want of them, and how the leader brings the group there.
+//! Changes of the cluster's membership. Operators edit the master list, which describes the desired
+//! membership. The leader then changes the Raft group step by step until it matches.
 //!
 //! ```text
-//!   operator ─▶ plan (pure) ─▶ refused, or: Directory + 1 ─▶ committed       the truth says what is wanted
-//!   leader's sweep ─▶ reconcile (pure) ─▶ one step of the group ─▶ the next sweep looks again
+//!   operator ─▶ plan (pure) ─▶ refused, or the next version of the master list is committed
+//!   leader's sweep ─▶ reconcile (pure) ─▶ one change of the Raft group ─▶ next sweep
 //! ```
 //!
-//! * [`plan`] says what a change does to the quorum; [`change`] carries it into the truth and waits
-//!   for the group.
-//! * [`reconcile`] compares the group with the master list and names the next step; [`sweep`] takes
-//!   it.
-//! * [`absence`] knows how long a voter has been out of reach; [`progress`] tells a joining master
-//!   how far it is.
-//! * [`removed`] ends a master that was removed, once the group no longer needs its vote.
-//! * [`wiped`] keeps a master out that comes back under its old id with an empty disk.
-//! * [`secrets`] gives every remaining master a new state secret; [`drain`] lets a master leave
-//!   without interrupting service.
+//! * [`plan`] works out how a change affects the quorum. [`change`] commits the change and waits
+//!   for the Raft group to follow.
+//! * [`reconcile`] compares the Raft group with the master list and picks the next step. [`sweep`]
+//!   executes that step.
+//! * [`absence`] tracks how long each voter has been unreachable.
+//! * [`progress`] logs how far a joining master has caught up.
+//! * [`removed`] stops a removed master from starting, once the group no longer needs its vote.
+//! * [`wiped`] keeps out a master that returns under its old id with an empty disk.
+//! * [`secrets`] gives the remaining masters a new state secret after a removal.
+//! * [`drain`] lets a master leave without interrupting service.
 //!
-//! **Invariants.** The master list is what is wanted, Raft's membership is what is; only the leader
-//! changes the second, toward the first, one step at a time, and never in a way that leaves fewer
-//! voters in reach than a majority needs. A master list is replaced by its successor only (compare
-//! and set on its version), so of two operators one wins and the other hears it. Every step is
-//! harmless to repeat, and one that was cut short is finished by the next leader.
+//! Only the leader changes Raft's membership, one step at a time. No step leaves fewer reachable
+//! voters than a majority. Every step is safe to repeat, and the next leader finishes a step that
+//! was interrupted.
 //!
-//! **It refuses** to promote by itself a master that an operator demoted, and to count on an
-//! unreachable master.
+//! A master list can only be replaced by its next version (a compare-and-set). If two operators
+//! make a change at the same time, one succeeds and the other gets a conflict.
+//!
+//! This module never promotes a master automatically that an operator has demoted, and never counts
+//! on an unreachable master.
 
 use saltern_consensus::handle::Consensus;
 
@@ -38,10 +40,11 @@ pub mod secrets;
 pub mod sweep;
 pub mod wiped;
 
-/// Entries that a learner may lack when it is made a voter, and a voter when it is made the leader.
+/// The maximum number of log entries by which a master may lag when it is promoted to voter or is
+/// handed leadership.
 pub const LAG_MAX: u64 = 500;
 
-/// Whether this master leads, with the contact of a majority.
+/// Returns whether this master is the leader and has had recent contact with a majority.
 pub fn leads(consensus: &Consensus) -> bool {
     let quorum = consensus.quorum();
     quorum.fresh && quorum.leader == Some(consensus.id())

@@ -1,5 +1,5 @@
-//! What a master that has joined says in its log until it has caught up: how far it is, and about
-//! how long it will take.
+//! Logs the progress of a newly joined master until it has caught up: how much of the log it has
+//! applied, and an estimate of the remaining time.
 
 use super::LAG_MAX;
 use saltern_consensus::handle::Consensus;
@@ -7,33 +7,34 @@ use saltern_wire::cast;
 use saltern_wire::master::Role;
 use std::time::Duration;
 
-/// Pause between two looks.
+/// The interval between two checks of the catch-up progress.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Looks between two lines in the log.
+/// The number of progress checks per line that is logged.
 const LOOKS_PER_LINE: u32 = 4;
 
-/// How far a master is on its way to the newest entry. Pure.
+/// An estimator of the time that a joining master needs to catch up with the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// Where it began, entry and monotonic time.
+    /// The applied log index and the monotonic time at the first measurement.
     from: (u64, Duration),
-    /// Where it is, entry and monotonic time.
+    /// The applied log index and the monotonic time at the latest measurement.
     at: (u64, Duration),
 }
 
 impl Progress {
-    /// Begins at `applied`.
+    /// Starts measuring from the log index `applied`, at the monotonic time `now`.
     pub fn new(applied: u64, now: Duration) -> Self {
         Self { from: (applied, now), at: (applied, now) }
     }
 
-    /// Now it is at `applied`.
+    /// Records that the master has applied the log up to the index `applied` at `now`.
     pub fn handle(&mut self, applied: u64, now: Duration) {
         self.at = (applied, now);
     }
 
-    /// Until it will have reached `target`, at the pace so far; `None` while there is no pace.
+    /// Estimates the time until the master has applied the log index `target`, at its average speed
+    /// so far. Returns `None` if no entry has been applied since the first measurement.
     pub fn left(&self, target: u64) -> Option<Duration> {
         let done = self.at.0.saturating_sub(self.from.0);
         let took = self.at.1.saturating_sub(self.from.1);
@@ -47,11 +48,12 @@ impl Progress {
     }
 }
 
-/// Tells until this master votes, or has caught up as a learner that is to stay one.
+/// Logs this master's progress in catching up with the log. Returns once the master is a voter, or
+/// has caught up and is meant to remain a learner.
 pub async fn tell(consensus: Consensus) {
     let mut progress: Option<Progress> = None;
-    let mut looks = 0_u32;
-    let mut told = false;
+    let mut polls = 0_u32;
+    let mut logged_caught_up = false;
     loop {
         consensus.next_period(LOOK_EVERY).await;
         let group = consensus.group().leader_state();
@@ -63,20 +65,19 @@ pub async fn tell(consensus: Consensus) {
             return;
         }
 
+        // The target is the newest log index that probes of the other masters have reported.
         let Some(target) = consensus.newest_probed() else { continue };
         let progress = progress.get_or_insert_with(|| Progress::new(group.applied, now));
         progress.handle(group.applied, now);
         let missing = target.saturating_sub(group.applied);
-        if missing > LAG_MAX && looks.is_multiple_of(LOOKS_PER_LINE) {
+        if missing > LAG_MAX && polls.is_multiple_of(LOOKS_PER_LINE) {
             let percent = group.applied.saturating_mul(100) / target.max(1);
             let left_s = progress.left(target).map(|left| left.as_secs());
             tracing::info!(applied = group.applied, of = target, percent, left_s, "catching up");
         }
 
-        if missing <= LAG_MAX
-            && group.learners.contains(&consensus.id())
-            && !std::mem::replace(&mut told, true)
-        {
+        if missing <= LAG_MAX && group.learners.contains(&consensus.id()) && !logged_caught_up {
+            logged_caught_up = true;
             tracing::info!(
                 applied = group.applied,
                 of = target,
@@ -84,11 +85,11 @@ pub async fn tell(consensus: Consensus) {
             );
         }
 
-        if told && consensus.wanted_role() == Some(Role::Learner) {
+        if logged_caught_up && consensus.wanted_role() == Some(Role::Learner) {
             return;
         }
 
-        looks = looks.wrapping_add(1);
+        polls = polls.wrapping_add(1);
     }
 }
 

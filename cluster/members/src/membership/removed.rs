@@ -1,10 +1,12 @@
-//! A master that starts although its own master list does not name it.
+//! Decides whether a master may start although its own master list no longer contains it.
 //!
-//! It was removed. Perhaps the group has not let it go yet, and needs its vote to do so: with two
-//! voters, the one that leaves is half of the majority that decides it. So it asks the others
-//! first. A peer that still counts it as a member lets it start; one that does not shows the master
-//! list that says so, and it ends. A running master hears the same by its probes
-//! ([`saltern_consensus::consensus::Consensus::handle_shown`]).
+//! Such a master was removed, but the Raft group may still need its vote to complete the removal.
+//! With two voters, the leaving master is half of the majority. So the master asks its peers first.
+//! If a peer still counts it as a member, it starts. Otherwise the peer returns the master list
+//! that proves the removal, and the master exits.
+//!
+//! A master that is already running learns of its removal in the same way, from the responses to
+//! its probes.
 
 use saltern_consensus::mesh::Mesh;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
@@ -13,18 +15,20 @@ use saltern_wire::master::MasterList;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long one peer may take.
+/// The maximum time to wait for one peer's response.
 const ASK_WITHIN: Duration = Duration::from_secs(2);
 
-/// Pause before every peer is asked again.
+/// The pause before all peers are asked again.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// The master list by which this master was removed, if it was and the group has let it go. Asks
-/// the others only if the newest master list at hand does not name this master, and then waits
-/// until one answers.
+/// Checks at start-up whether this master's removal from the cluster is complete. Returns the
+/// master list that proves the removal, or `None` if the master may start.
+///
+/// Contacts the peers only if the locally stored master list does not contain this master. In that
+/// case, it retries until a peer gives a usable response.
 pub async fn look(credentials: &Credentials, mesh: &Arc<Mesh>) -> Option<MasterList> {
-    let held = credentials.master_list.verify(&credentials.ca).ok()?.into_inner();
-    if held.master(credentials.master).is_some() {
+    let stored = credentials.master_list.verify(&credentials.ca).ok()?.into_inner();
+    if stored.master(credentials.master).is_some() {
         return None;
     }
 
@@ -32,19 +36,19 @@ pub async fn look(credentials: &Credentials, mesh: &Arc<Mesh>) -> Option<MasterL
         "the master list does not name this master: asking the others whether they still count on \
          it"
     );
-    mesh.learn(&held);
+    mesh.learn(&stored);
 
     loop {
-        for peer in &held.masters {
+        for peer in &stored.masters {
             match mesh.ask(peer.id, Channel::Work, &Request::Probe, ASK_WITHIN).await {
                 Ok(Response::Expelled(shown)) => {
                     let shown = shown.verify(&credentials.ca).map(|shown| shown.into_inner());
-                    let is_new = |shown: &MasterList| {
-                        !held.replaces(shown) && shown.master(credentials.master).is_none()
+                    let proves_removal = |shown: &MasterList| {
+                        !stored.replaces(shown) && shown.master(credentials.master).is_none()
                     };
-                    let newest = shown.ok().filter(is_new);
-                    if newest.is_some() {
-                        return newest;
+                    let proof = shown.ok().filter(proves_removal);
+                    if proof.is_some() {
+                        return proof;
                     }
                 }
                 Ok(_) => return None,

@@ -1,21 +1,27 @@
-//! Rotates the state secret. The secret in force is always on the disks of a majority, and never in
-//! the log.
+//! Rotates the state secret, which protects the encrypted values in the replicated state. The
+//! secret in force is always on the disks of a majority, and never in the log.
 //!
-//! ```text
-//!   wanted > epoch ─▶ leader draws a secret ─▶ Draw { epoch + 1, a check that it opens, the leader's signature } is committed
-//!      ─▶ every master of the master list keeps the secret if it opens that check (mesh, mutual TLS, on disk)
-//!      ─ a majority of the voters did ─▶ Rotate is committed: in force
-//!      ─ a master that missed it ─▶ asks any other master, which first makes sure that the asker is still one of the cluster
-//! ```
+//! A rotation is due when the desired epoch (the secret's number) is above the current one:
 //!
-//! **Invariants.** A secret is on the disks of a majority of the voters before anything is sealed
-//! with it alone, and travels only inside mutual TLS, to masters of the newest master list. A
-//! master keeps no secret that the log has not committed to, and one candidate at a time. A
-//! rotation that was cut short is begun again by the next sweep, with the same secret only if this
-//! leader drew it. The removal of a master voids the commitment, so no secret that it chose or was
-//! handed comes into force afterwards.
+//! 1. The leader generates a secret and commits `Draw`. That entry holds the next epoch, a check
+//!    value that only this secret can decrypt, and the leader's signature.
+//! 2. The leader sends the secret to every master in the master list. A master stores it on disk
+//!    only if it decrypts the check value.
+//! 3. Once a majority of the voters has stored it, the leader commits `Rotate`. The secret is now
+//!    in force.
+//! 4. A master that missed the secret requests it from any other master. That master first
+//!    confirms that the requester is still a member.
 //!
-//! **It does not** take back what a master has read. Why: ADR 0012 and ADR 0053.
+//! A secret is on the disks of a majority of the voters before anything is encrypted with it alone.
+//! It travels only inside mutual TLS, and only to masters in the newest master list. A master
+//! stores no secret that the log has not committed to, and only one candidate at a time.
+//!
+//! The next sweep restarts an interrupted rotation. It reuses the secret only if the current leader
+//! generated it. Removing a master voids the commitment, so no secret that the removed master chose
+//! or received comes into force afterwards.
+//!
+//! A rotation cannot take back what a master has already read. ADR 0012 and ADR 0053 give the
+//! reasons.
 
 use saltern_consensus::ca::sharing::{check_own_share, forget_old};
 use saltern_consensus::handle::{Consensus, ProposeRequest};
@@ -35,16 +41,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// How long a master may take to put a secret on its disk.
+/// The maximum time to wait for another master to store a new state secret on its disk.
 const KEEP_WITHIN: Duration = Duration::from_secs(3);
 
-/// How long the answer to who is still a member may take.
+/// The maximum time to wait for a majority to confirm that this master's tables, and so its master
+/// list, are current.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 
-/// How often a master looks whether it holds the secret in force.
+/// The interval at which a master checks that it holds the state secret in force.
 const CURRENT_EVERY: Duration = Duration::from_millis(500);
 
-/// What came of asking the other masters for the secret in force.
+/// The result of requesting the state secret in force from the other masters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fetched {
     /// This master holds the secret now.
@@ -55,62 +62,70 @@ enum Fetched {
     Lost,
 }
 
-/// Changes the secret if that is wanted. Call it at the leader.
+/// Rotates the state secret if a rotation is due. Only the leader should call this.
+///
+/// Fails if there is no quorum, the tables cannot be read, or fewer than a majority of the voters
+/// stored the new secret. The next sweep then tries again.
 pub(crate) async fn rotate_if_wanted(
     consensus: &Consensus,
     credentials: &Credentials,
 ) -> Result<(), String> {
-    let state = Arc::clone(consensus.tables());
-    let held = consensus
+    let tables = Arc::clone(consensus.tables());
+    let epochs = consensus
         .group()
         .machine()
         .disk_work()
-        .run(move || state.secrets())
+        .run(move || tables.secrets())
         .await
         .map_err(|error| error.to_string())?;
-    let held = held.map_err(|error| error.to_string())?;
-    if held.wanted <= held.epoch {
+    let epochs = epochs.map_err(|error| error.to_string())?;
+    if epochs.wanted <= epochs.epoch {
         return Ok(());
     }
 
+    // A rotation seems due. Check again with everything that is committed.
     consensus.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
-    let held = consensus.tables().secrets().map_err(|error| error.to_string())?;
+    let epochs = consensus.tables().secrets().map_err(|error| error.to_string())?;
     let Some(master_list) = master_list(consensus) else { return Ok(()) };
-    if held.wanted <= held.epoch {
+    if epochs.wanted <= epochs.epoch {
         return Ok(());
     }
 
     // A secret is reused only if the log says that this master drew it, and no master was removed
     // since.
     let logged = consensus.tables().drawn_secret().map_err(|error| error.to_string())?;
-    let own = logged.filter(|drawn| drawn.drawer == consensus.id());
-    let resumed =
-        own.and_then(|drawn| Some((credentials.ring.opening(&drawn.secret_check)?, drawn)));
+    let drawn_here = logged.filter(|drawn| drawn.drawer == consensus.id());
+    let resumed = drawn_here.and_then(|drawn| {
+        let secret = credentials.ring.opening(&drawn.secret_check)?;
+        Some((secret, drawn))
+    });
     let (secret, DrawnSecret { epoch, secret_check, .. }) = match resumed {
         Some(resumed) => resumed,
-        None => draw_next(consensus, credentials, &master_list, held.epoch + 1).await?,
+        None => draw_next(consensus, credentials, &master_list, epochs.epoch + 1).await?,
     };
     if !keep_drawn(consensus, credentials, epoch, &secret).await? {
         return Err(format!("the state secret {epoch} was given up before it was handed out"));
     }
 
-    let keepers = hand_out(consensus, &master_list, epoch, &secret).await;
+    // The secret may come into force only after a majority of the voters has stored it.
+    let holders = hand_out(consensus, &master_list, epoch, &secret).await;
     let voters = consensus.group().leader_state().voters;
-    let held_by = voters.intersection(&keepers).count();
-    let need = majority(voters.len());
-    if held_by < need {
+    let held_by = voters.intersection(&holders).count();
+    let needed = majority(voters.len());
+    if held_by < needed {
         return Err(format!(
-            "the new state secret is on the disks of {held_by} of {} voters, {need} are needed",
+            "the new state secret is on the disks of {held_by} of {} voters, {needed} are needed",
             voters.len()
         ));
     }
 
     propose(consensus, SecretCommand::Rotate { epoch, secret_check }).await?;
-    tracing::info!(epoch, masters = keepers.len(), "a new state secret is in force");
+    tracing::info!(epoch, masters = holders.len(), "a new state secret is in force");
     Ok(())
 }
 
-/// Draws the secret number `epoch` for the masters of `master_list`, and commits the log to it.
+/// Generates the state secret for `epoch` and the masters in `master_list`, and commits its check
+/// value to the log. Returns the secret and the committed record.
 async fn draw_next(
     consensus: &Consensus,
     credentials: &Credentials,
@@ -132,6 +147,7 @@ async fn draw_next(
         );
         check_of(&secret, entropy)
     } else {
+        // Wrap the data keys with the new secret, so that the stored values remain readable.
         let sealed = consensus.tables().sealed_secrets().map_err(|error| error.to_string())?;
         let keys = DataKeys::of(consensus.tables(), &credentials.ring)
             .map_err(|error| error.to_string())?;
@@ -144,6 +160,7 @@ async fn draw_next(
     Ok((secret, drawn))
 }
 
+/// Proposes `command` and waits until it is applied. Fails if it is not committed or is rejected.
 async fn propose(consensus: &Consensus, command: SecretCommand) -> Result<(), String> {
     let committed = consensus.propose(ProposeRequest::control(Command::Secret(command))).await;
     committed
@@ -153,8 +170,8 @@ async fn propose(consensus: &Consensus, command: SecretCommand) -> Result<(), St
         .map_err(|refused| refused.to_string())
 }
 
-/// Gives the secret to every other master of the master list; answers who keeps it, this master
-/// included.
+/// Sends a new state secret to all other masters in `master_list`, concurrently. Returns the
+/// masters that have stored it, including this one.
 async fn hand_out(
     consensus: &Consensus,
     master_list: &MasterList,
@@ -164,16 +181,18 @@ async fn hand_out(
     let request = Request::KeepSecret { epoch, secret: Hidden(secret.clone()) };
     let others =
         master_list.masters.iter().map(|master| master.id).filter(|id| *id != consensus.id());
-    let asked = others.map(async |id| {
-        let kept = consensus.mesh().ask(id, Channel::Work, &request, KEEP_WITHIN).await;
-        matches!(kept, Ok(Response::Done)).then_some(id)
+    let requests = others.map(async |id| {
+        let stored = consensus.mesh().ask(id, Channel::Work, &request, KEEP_WITHIN).await;
+        matches!(stored, Ok(Response::Done)).then_some(id)
     });
-    let kept = futures::future::join_all(asked).await;
-    kept.into_iter().flatten().chain([consensus.id()]).collect()
+    let stored = futures::future::join_all(requests).await;
+    stored.into_iter().flatten().chain([consensus.id()]).collect()
 }
 
-/// Serves [`Request::KeepSecret`] from the master `sender`. A secret that the log has not committed
-/// to is refused and audited.
+/// Handles [`Request::KeepSecret`] from the master `sender`: stores the new state secret on disk.
+///
+/// Fails if the log has not committed to this secret, and records that in the audit log. Also fails
+/// if the secret is already in force, there is no quorum, or the disk write fails.
 pub async fn accept(
     consensus: &Consensus,
     credentials: &Credentials,
@@ -192,24 +211,24 @@ pub async fn accept(
         return Err(format!("the state secret {epoch} is in force already"));
     }
 
-    let cause = format!(
+    let reason = format!(
         "the log has not committed to this state secret: if master {sender} goes on sending such, \
          remove it"
     );
     let actor = Actor { name: format!("master {sender}"), role: Role::Admin, token: None };
-    consensus.note_denied(actor, "secret.keep".into(), epoch.to_string(), cause.clone()).await;
-    Err(cause)
+    consensus.note_denied(actor, "secret.keep".into(), epoch.to_string(), reason.clone()).await;
+    Err(reason)
 }
 
-/// Stores `secret` in the place of the previous candidate, if the log has committed to it. Returns
-/// whether it has.
+/// Stores `secret` in place of the previous candidate for `epoch`, if the log has committed to it.
+/// Returns `false`, and stores nothing, if the log has not.
 async fn keep_drawn(
     consensus: &Consensus,
     credentials: &Credentials,
     epoch: u64,
     secret: &Zeroizing<[u8; 32]>,
 ) -> Result<bool, String> {
-    // Read the ring before the log: whatever the ring held by then belongs to an earlier
+    // Read the key ring before the log. Any candidate found now then belongs to an earlier
     // commitment, never to a later one.
     let superseded = credentials.ring.candidate(epoch);
     let drawn = consensus.tables().drawn_secret().map_err(|error| error.to_string())?;
@@ -221,7 +240,7 @@ async fn keep_drawn(
     Ok(true)
 }
 
-/// Puts a secret on this master's disk, and erases the candidate that it supersedes.
+/// Stores a state secret on this master's disk, and erases the `superseded` candidate.
 async fn keep(
     consensus: &Consensus,
     credentials: &Credentials,
@@ -231,50 +250,57 @@ async fn keep(
 ) -> Result<(), String> {
     let ring = Arc::clone(&credentials.ring);
     let secret = secret.clone();
-    let kept = consensus
+    let stored = consensus
         .group()
         .machine()
         .disk_work()
         .run(move || ring.keep_instead(epoch, &secret, superseded.as_ref()))
         .await;
-    kept.and_then(|kept| kept)
+    stored
+        .and_then(|stored| stored)
         .map_err(|error| format!("a state secret cannot be kept on disk: {error}"))
 }
 
-/// Returns the secret in force and its number for `asker`, or `None` if this master does not hold
-/// it.
+/// Returns the epoch and the value of the state secret in force, for the master `requester`.
+/// Returns `None` if this master does not hold the secret.
 ///
 /// Fails if no majority confirms that this master is current, or if the newest master list does not
-/// name `asker`.
+/// contain `requester`.
 pub async fn give(
     consensus: &Consensus,
     credentials: &Credentials,
-    asker: MasterId,
+    requester: MasterId,
 ) -> Result<Option<(u64, Hidden)>, String> {
     consensus.confirm(CONFIRM_WITHIN).await.map_err(|error| error.to_string())?;
     let epoch = consensus.tables().secrets().map_err(|error| error.to_string())?.epoch;
     let secret = consensus.tables().ca().and_then(|ca| credentials.ring.in_force(&ca));
 
-    // Read the master list last: then the secret is from a time when the asker was listed.
-    if !master_list(consensus).is_some_and(|master_list| master_list.master(asker).is_some()) {
-        return Err(format!("master {asker} is not in the master list"));
+    // Read the master list last. This proves that the requester was still a member when the secret
+    // was read.
+    if master_list(consensus).is_none_or(|master_list| master_list.master(requester).is_none()) {
+        return Err(format!("master {requester} is not in the master list"));
     }
     Ok(secret.map(|secret| (epoch, Hidden(secret))))
 }
 
-/// Looks for ever whether this master holds the state secret in force, and asks for it if not; and
-/// erases what is to be forgotten.
+/// Periodically checks that this master holds the state secret in force, and fetches it from other
+/// masters if not. Also erases obsolete shares of the CA's key and checks this master's own share.
+/// Never returns.
 pub async fn keep_current(consensus: Consensus, credentials: Arc<Credentials>) {
-    let mut settled: Option<Vec<u8>> = None;
+    let mut confirmed_check: Option<Vec<u8>> = None;
     loop {
         consensus.next_period(CURRENT_EVERY).await;
         forget_old(&consensus).await;
         check_own_share(&consensus);
+
+        // Nothing more is to do while the secret in force is the one that was last confirmed.
         let Some((ca, epoch)) = read_off(&consensus).await else { continue };
-        if settled.as_ref() == Some(&ca.secret_check) {
+        if confirmed_check.as_ref() == Some(&ca.secret_check) {
             continue;
         }
 
+        // The secret has changed. Report it as missing until the disk records it as the one in
+        // force.
         consensus.handle_secret(None);
         match credentials.ring.in_force(&ca) {
             Some(secret) => {
@@ -289,7 +315,7 @@ pub async fn keep_current(consensus: Consensus, credentials: Arc<Credentials>) {
                 match noted.and_then(|noted| noted) {
                     Ok(()) => {
                         consensus.handle_secret(Some(epoch));
-                        settled = Some(ca.secret_check);
+                        confirmed_check = Some(ca.secret_check);
                     }
                     Err(error) => {
                         tracing::warn!(%error, "the state secret in force is not noted on disk; trying again")
@@ -301,18 +327,18 @@ pub async fn keep_current(consensus: Consensus, credentials: Arc<Credentials>) {
     }
 }
 
-/// The CA and the number of the secret that seals it, read where waiting for the tables blocks no
-/// other task.
+/// Returns the CA record and the epoch of the state secret in force, or `None` if they cannot be
+/// read. The read runs on a disk thread, so that waiting for the tables blocks no other task.
 async fn read_off(consensus: &Consensus) -> Option<(CertificateAuthority, u64)> {
-    let state = Arc::clone(consensus.tables());
-    let read = move || Some((state.ca()?, state.secrets().ok()?.epoch));
+    let tables = Arc::clone(consensus.tables());
+    let read = move || Some((tables.ca()?, tables.secrets().ok()?.epoch));
     consensus.group().machine().disk_work().run(read).await.ok().flatten()
 }
 
-/// Asks the other masters for the secret in force, until one gives one that opens the truth's
-/// check.
+/// Requests the state secret in force from each other master in turn. Stores the first secret that
+/// matches the check value in the replicated state.
 async fn ask_all(consensus: &Consensus, credentials: &Credentials) -> Fetched {
-    let asked_for = consensus.tables().ca();
+    let ca_before = consensus.tables().ca();
     let mut others = consensus.mesh().listed();
     others.extend(
         master_list(consensus)
@@ -323,24 +349,25 @@ async fn ask_all(consensus: &Consensus, credentials: &Credentials) -> Fetched {
 
     others.remove(&consensus.id());
 
-    let mut fetched = Fetched::Lost;
+    let mut outcome = Fetched::Lost;
     for other in others {
-        let answer = consensus
+        let response = consensus
             .mesh()
             .ask(other, Channel::Work, &Request::StateSecret, CONFIRM_WITHIN * 2)
             .await;
-        let Ok(Response::StateSecret(given)) = answer else {
-            fetched = Fetched::Unknown;
+        let Ok(Response::StateSecret(given)) = response else {
+            outcome = Fetched::Unknown;
             continue;
         };
 
-        // The number comes from the log as well: the other master may lie about both.
+        // Verify the secret against the log, and take the epoch from the log too. The other master
+        // may lie about both.
         let Some((ca, epoch)) = read_off(consensus).await else { return Fetched::Unknown };
-        let Some((_, Hidden(secret))) =
-            given.filter(|(_, given)| opens(&given.0, &ca.secret_check))
-        else {
+        let Some((_, Hidden(secret))) = given else { continue };
+        if !opens(&secret, &ca.secret_check) {
             continue;
-        };
+        }
+
         if let Err(cause) = keep(consensus, credentials, epoch, &secret, None).await {
             tracing::warn!(cause, "trying again");
             return Fetched::Unknown;
@@ -350,8 +377,9 @@ async fn ask_all(consensus: &Consensus, credentials: &Credentials) -> Fetched {
         return Fetched::Held;
     }
 
-    // Answers about different secrets do not show that one of them is lost.
-    if consensus.tables().ca() == asked_for { fetched } else { Fetched::Unknown }
+    // If the secret in force changed meanwhile, the responses were about different secrets. They do
+    // not prove that either is lost.
+    if consensus.tables().ca() == ca_before { outcome } else { Fetched::Unknown }
 }
 
 fn master_list(consensus: &Consensus) -> Option<MasterList> {

@@ -1,7 +1,7 @@
-//! The leader's sweep over the members: one look, one step, and again.
+//! The leader's loop that brings the Raft group in line with the master list. Each sweep inspects
+//! the membership and takes at most one step.
 //!
-//! A step that fails, or is taken by a leader that was deposed meanwhile, is taken again by the
-//! next sweep.
+//! If a step fails, or the leader is deposed while taking it, the next sweep takes it again.
 
 use super::absence::{Absences, replacement};
 use super::reconcile::{self, Step, View};
@@ -23,26 +23,27 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause between two looks at the membership, while it may be changing.
+/// The interval between sweeps while the membership may be changing.
 const MEMBERS_EVERY: Duration = Duration::from_millis(250);
 
-/// How long a leader may take to apply everything that is committed before it takes a member out.
+/// The maximum time for the leader to apply all committed entries before it takes a role away from
+/// a member.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a voter may take to say that it lives before the voters change.
+/// The maximum time to wait for a voter to respond to the probe that precedes a change of voters.
 const AWAKE_WITHIN: Duration = Duration::from_millis(1_200);
 
-/// Pause after handing leadership over: the other one needs a moment to lead.
+/// The pause after starting a leadership transfer, which gives the successor time to take over.
 const HANDED_OVER: Duration = Duration::from_secs(1);
 
-/// Sweeps for ever; acts while this master leads.
+/// Runs the membership sweep periodically, whenever this master is the leader. Never returns.
 pub async fn run(consensus: Consensus, files: Files, credentials: Arc<Credentials>) {
     let mut absences = Absences::default();
-    let mut seen = None;
+    let mut last_revision = None;
     loop {
-        // Every step is an entry.
-        let is_idle = seen == Some(consensus.revision());
-        seen = Some(consensus.revision());
+        // Every step writes a log entry, so sweep less often while the log does not grow.
+        let is_idle = last_revision == Some(consensus.revision());
+        last_revision = Some(consensus.revision());
         consensus.next_period(if is_idle { period::IDLE } else { MEMBERS_EVERY }).await;
         if !leads(&consensus) {
             absences.forget();
@@ -57,16 +58,18 @@ pub async fn run(consensus: Consensus, files: Files, credentials: Arc<Credential
     }
 }
 
-/// What the leader looks at.
+/// The leader's snapshot of the desired and the actual membership, on which one sweep decides.
 struct Look {
     master_list: MasterList,
     group: LeaderState,
     reachable: BTreeSet<MasterId>,
+    /// The learners that must not be promoted, because their latency is too high or they lack
+    /// files.
     far: BTreeSet<MasterId>,
 }
 
 impl Look {
-    /// `None` before the cluster was bootstrapped.
+    /// Takes a snapshot of the membership. Returns `None` before the cluster is bootstrapped.
     fn at(consensus: &Consensus) -> Result<Option<Self>, String> {
         let Some(signed) = consensus.tables().master_list() else { return Ok(None) };
         let master_list = signed.peek().map_err(|error| error.to_string())?;
@@ -77,7 +80,8 @@ impl Look {
         Ok(Some(Self { master_list, group, reachable, far }))
     }
 
-    /// A learner gets a vote only with every usable revision of files on its disk.
+    /// Marks the learners that lack revisions of files as ineligible for promotion. A voter must
+    /// have every usable revision on its disk.
     async fn pass_over_lagging(&mut self, files: &Files) {
         if !self.group.learners.is_empty() {
             let survey = files.survey().await;
@@ -96,74 +100,88 @@ impl Look {
     }
 }
 
+/// Performs one sweep as the leader. Takes the next step towards the master list, if there is one.
+/// Otherwise replaces a long-absent voter, or else reshares the CA's key and rotates the state
+/// secret as needed.
 async fn sweep(
     consensus: &Consensus,
     files: &Files,
     credentials: &Credentials,
     absences: &mut Absences,
 ) -> Result<(), String> {
-    let Some(mut look) = Look::at(consensus)? else { return Ok(()) };
+    let Some(mut snapshot) = Look::at(consensus)? else { return Ok(()) };
     let now = consensus.clock().monotonic();
-    absences.handle_look(&look.group.voters, &look.reachable, now);
+    absences.handle_look(&snapshot.group.voters, &snapshot.reachable, now);
 
-    // One that was decided on by a master that died before it was signed.
+    // Finish a master list that was committed by a master that died before it was signed.
     master_list::settle(consensus).await.map_err(|error| error.to_string())?;
-    let view = look.view(consensus.id());
+
+    // Surveying the learners' files takes requests, so do it only if a learner might be promoted.
+    let view = snapshot.view(consensus.id());
     if matches!(reconcile::next(&view), Ok(Some(Step::Voters { .. })))
         || replacement(&view, &consensus.tables().settings(), absences, now).is_some()
     {
-        look.pass_over_lagging(files).await;
+        snapshot.pass_over_lagging(files).await;
     }
-    if let Some(step) = reconcile::next(&look.view(consensus.id()))? {
+
+    if let Some(step) = reconcile::next(&snapshot.view(consensus.id()))? {
         return take(consensus, files, step).await;
     }
 
-    let mut replaced = Ok(());
-    if let Some((next, told)) =
-        replacement(&look.view(consensus.id()), &consensus.tables().settings(), absences, now)
+    // Replace a voter that has been absent for too long, unless it may hold the last copy of some
+    // files.
+    let mut replacement_result = Ok(());
+    if let Some((next, message)) =
+        replacement(&snapshot.view(consensus.id()), &consensus.tables().settings(), absences, now)
     {
         let lost = files.survey().await.lost_environments().join(", ");
         if lost.is_empty() {
-            tracing::warn!("{told}");
+            tracing::warn!("{message}");
             return put(consensus, &next).await;
         }
 
-        replaced = Err(format!(
+        replacement_result = Err(format!(
             "an absent voter is not replaced while it may have the last copy of {lost}: \
              bring it back, or push those files again"
         ));
     }
 
-    // A replacement or a sharing that has to wait does not hold up a new state secret.
-    let shared = sharing::share_among(consensus, &look.group.voters)
+    // A postponed replacement or a failed resharing must not delay the rotation of the state
+    // secret.
+    let sharing_result = sharing::share_among(consensus, &snapshot.group.voters)
         .await
         .map_err(|error| error.to_string());
-    secrets::rotate_if_wanted(consensus, credentials).await.and(replaced).and(shared)
+    secrets::rotate_if_wanted(consensus, credentials)
+        .await
+        .and(replacement_result)
+        .and(sharing_result)
 }
 
-/// Takes a step. What takes something from a master is decided anew upon everything that is
-/// committed: a new leader that has not yet applied what it holds would throw out a master that has
-/// just come in. And before the voters change, those who would vote are asked at that moment: the
-/// last probe may have been answered by one that has died since.
+/// Executes one reconciliation step on the Raft group or the master list.
+///
+/// A step that takes a role away from a master is first decided again, after the leader has applied
+/// all committed entries. Otherwise a new leader with stale tables could remove a master that has
+/// just joined. The step is skipped if the decision changes.
 async fn take(consensus: &Consensus, files: &Files, step: Step) -> Result<(), String> {
     let group = consensus.group();
-    let told = |error: saltern_consensus::raft::GroupError| error.to_string();
+    let to_message = |error: saltern_consensus::raft::GroupError| error.to_string();
 
     match &step {
         Step::Settle | Step::AddLearner(_) | Step::Activate(_) => {}
         Step::HandOver { .. } | Step::Remove(_) | Step::Voters { .. } => {
             consensus.confirm(CONFIRM_TIMEOUT).await.map_err(|error| error.to_string())?;
-            let Some(mut look) = Look::at(consensus)? else { return Ok(()) };
-            look.pass_over_lagging(files).await;
-            if reconcile::next(&look.view(consensus.id()))?.as_ref() != Some(&step) {
+            let Some(mut snapshot) = Look::at(consensus)? else { return Ok(()) };
+            snapshot.pass_over_lagging(files).await;
+            if reconcile::next(&snapshot.view(consensus.id()))?.as_ref() != Some(&step) {
                 return Ok(());
             }
 
-            if let Some(after) = step.voters_after(&look.group.voters) {
-                let awake = awake(consensus, &after).await;
-                reconcile::bears(&after, &awake)
+            if let Some(new_voters) = step.voters_after(&snapshot.group.voters) {
+                // Probe the future voters now, because one may have died since the last probe.
+                let responsive = awake(consensus, &new_voters).await;
+                reconcile::bears(&new_voters, &responsive)
                     .map_err(|cause| format!("the voters cannot be changed yet: {cause}"))?;
-                share_before(consensus, &after).await?;
+                share_before(consensus, &new_voters).await?;
             }
         }
     }
@@ -171,27 +189,27 @@ async fn take(consensus: &Consensus, files: &Files, step: Step) -> Result<(), St
     match step {
         Step::Settle => {
             tracing::info!("finishing a change of the voters that was left half done");
-            group.settle_voters().await.map_err(told)
+            group.settle_voters().await.map_err(to_message)
         }
         Step::HandOver { successor, why } => {
             tracing::info!(%successor, why, "this master hands leadership over");
-            group.transfer(successor).await.map_err(told)?;
+            group.transfer(successor).await.map_err(to_message)?;
             tokio::time::sleep(HANDED_OVER).await;
             Ok(())
         }
-        Step::Remove(gone) => {
-            tracing::info!(master = %gone, "a master that left the master list leaves the group");
-            group.remove(gone).await.map_err(told)
+        Step::Remove(removed) => {
+            tracing::info!(master = %removed, "a master that left the master list leaves the group");
+            group.remove(removed).await.map_err(to_message)
         }
         Step::Voters { voters, why } => {
             tracing::info!(why, "the voters change");
-            group.set_voters(voters).await.map_err(told)
+            group.set_voters(voters).await.map_err(to_message)
         }
-        Step::AddLearner(new) => {
-            let Some(look) = Look::at(consensus)? else { return Ok(()) };
-            let Some(record) = look.master_list.master(new) else { return Ok(()) };
-            tracing::info!(master = %new, name = record.name, "a master joins as a learner");
-            group.add_learner(new, &record.endpoints.mesh).await.map_err(told)
+        Step::AddLearner(learner) => {
+            let Some(snapshot) = Look::at(consensus)? else { return Ok(()) };
+            let Some(record) = snapshot.master_list.master(learner) else { return Ok(()) };
+            tracing::info!(master = %learner, name = record.name, "a master joins as a learner");
+            group.add_learner(learner, &record.endpoints.mesh).await.map_err(to_message)
         }
         Step::Activate(master) => {
             let Some(Look { mut master_list, .. }) = Look::at(consensus)? else { return Ok(()) };
@@ -204,43 +222,47 @@ async fn take(consensus: &Consensus, files: &Files, step: Step) -> Result<(), St
     }
 }
 
-/// Who of `masters` answers now; this one does.
+/// Probes `masters` concurrently and returns those that respond. This master always counts as
+/// responsive.
 async fn awake(consensus: &Consensus, masters: &BTreeSet<MasterId>) -> BTreeSet<MasterId> {
-    let ask = async |id: MasterId| {
-        let is_awake = id == consensus.id()
+    let probe = async |id: MasterId| {
+        let responds = id == consensus.id()
             || consensus
                 .mesh()
                 .ask(id, Channel::Control, &Request::Probe, AWAKE_WITHIN)
                 .await
                 .is_ok();
-        is_awake.then_some(id)
+        responds.then_some(id)
     };
 
-    futures::future::join_all(masters.iter().copied().map(ask))
+    futures::future::join_all(masters.iter().copied().map(probe))
         .await
         .into_iter()
         .flatten()
         .collect()
 }
 
-/// Shares the CA's key out among those who are about to vote, unless more of them would have to
-/// sign than now. Then it is shared out once they vote: at no moment may a majority of the voters
-/// be there that cannot sign.
-async fn share_before(consensus: &Consensus, after: &BTreeSet<MasterId>) -> Result<(), String> {
+/// Reshares the CA's key among `new_voters` before they become the voters, unless that would raise
+/// the signing threshold. In that case a later sweep reshares it after the change. This order
+/// ensures that any majority of the voters can sign at all times.
+async fn share_before(
+    consensus: &Consensus,
+    new_voters: &BTreeSet<MasterId>,
+) -> Result<(), String> {
     let custody = signing::custody(consensus).map_err(|error| error.to_string())?;
-    if majority(after.len()) > usize::from(custody.holders.threshold) {
+    if majority(new_voters.len()) > usize::from(custody.holders.threshold) {
         return Ok(());
     }
-    sharing::share_among(consensus, after).await.map_err(|error| error.to_string())
+    sharing::share_among(consensus, new_voters).await.map_err(|error| error.to_string())
 }
 
-/// Puts a master list in place.
+/// Commits `next` as the new master list, on the leader's own behalf.
 async fn put(consensus: &Consensus, next: &MasterList) -> Result<(), String> {
     master_list::place(consensus, None, next, None).await.map_err(|error| error.to_string())
 }
 
-/// A leader whose disk runs out of room hands its duty to the voter with the most, once per look at
-/// the disks.
+/// Hands over leadership if this leader is low on disk space. The successor is the caught-up voter
+/// with the best disk level, provided that its level is better than the leader's.
 async fn relieve(consensus: &Consensus) {
     let own = consensus.space().room();
     if own.level() == Level::Normal {
@@ -257,10 +279,10 @@ async fn relieve(consensus: &Consensus) {
             .is_some_and(|index| index + LAG_MAX >= group.last_log)
     };
 
-    let rooms =
+    let voter_disks =
         group.voters.iter().filter(|id| keeps_up(id)).filter_map(|id| consensus.room_of(*id));
     let Some(successor) =
-        rooms.filter(|room| room.level() < own.level()).min_by_key(DiskSpace::level)
+        voter_disks.filter(|disk| disk.level() < own.level()).min_by_key(DiskSpace::level)
     else {
         return;
     };

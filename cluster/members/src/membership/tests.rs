@@ -1,4 +1,4 @@
-//! Masters and groups for the tests of this directory.
+//! Builders of master lists and Raft group states for the membership tests.
 
 use saltern_consensus::raft::LeaderState;
 use saltern_consensus::replica::memory::certificate;
@@ -11,19 +11,20 @@ pub(super) fn ids(ids: &[u64]) -> BTreeSet<MasterId> {
     ids.iter().copied().map(MasterId).collect()
 }
 
-/// A master list of `voters`, which vote or are to, and `learners`, which are not.
+/// Returns a master list at version 7 in which `voters` and `learners` have those desired roles.
+/// All masters are active, are in the region `eu`, and are named `m<id>`.
 pub(super) fn master_list(voters: &[u64], learners: &[u64]) -> MasterList {
     let record = |id: u64, role: Role| {
-        let at = |port| Address::new(format!("m{id}"), port);
+        let address = |port| Address::new(format!("m{id}"), port);
         MasterRecord {
             id: MasterId(id),
             name: format!("m{id}"),
             state: MasterState::Active,
             endpoints: Endpoints {
-                fanout: at(4505),
-                session: at(4506),
-                mesh: at(4510),
-                api: at(4511),
+                fanout: address(4505),
+                session: address(4506),
+                mesh: address(4510),
+                api: address(4511),
             },
             region: "eu".into(),
             zone: "a".into(),
@@ -49,7 +50,7 @@ pub(super) fn master_list(voters: &[u64], learners: &[u64]) -> MasterList {
     }
 }
 
-/// A group that master 1 leads and in which every member has caught up.
+/// Returns the state of a Raft group that master 1 leads and in which every member has caught up.
 pub(super) fn group(voters: &[u64], learners: &[u64]) -> LeaderState {
     let matched = voters.iter().chain(learners).map(|id| (MasterId(*id), Some(10_000)));
     LeaderState {
@@ -67,6 +68,7 @@ pub(super) fn group(voters: &[u64], learners: &[u64]) -> LeaderState {
     }
 }
 
+/// Applies `change` to the record of the master `id` in `master_list`.
 pub(super) fn set(master_list: &mut MasterList, id: u64, change: impl Fn(&mut MasterRecord)) {
     master_list.masters.iter_mut().filter(|master| master.id == MasterId(id)).for_each(change);
 }

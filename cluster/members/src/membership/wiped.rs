@@ -1,16 +1,15 @@
-//! A master that comes back under its old id with an empty disk must not vote: it promised, and
-//! forgot.
+//! Detects a master that returns under its old id with an empty disk. Such a master must not vote,
+//! because it has forgotten the votes and acknowledgements that it gave.
 //!
-//! ```text
-//!   no data in the data directory ─▶ its credentials say it was active, or it has kept a master list ─▶ wiped
-//!                             └▶ a joiner, as far as it knows ─▶ asks the leader: was I ever sent anything? ─▶ yes: wiped
-//! ```
+//! A data directory without data counts as wiped if the credentials show that the master was
+//! active, or if the master has stored a master list before. Otherwise the master looks like a new
+//! joiner. It then asks the leader whether it has ever been sent any entries. If so, it was wiped.
 //!
-//! A wiped master is quarantined before it opens a store: it comes back under a fresh id, with
+//! A wiped master is quarantined before it opens a store. It can return under a new id with
 //! `saltern-master rejoin`.
 //!
-//! **It refuses** to start as a joiner while no leader can be asked: a vote given twice, or a
-//! follower that forgot what it acknowledged, costs more than a wait.
+//! A joiner does not start while no leader can be asked. Waiting is cheaper than a vote that is
+//! given twice, or a follower that has forgotten what it acknowledged.
 
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::Mesh;
@@ -25,22 +24,27 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long one peer may take to ask the leader.
+/// The maximum time to wait for one peer's response, which includes forwarding the request to the
+/// leader.
 const ASK_WITHIN: Duration = Duration::from_secs(3);
 
-/// How long the answer of the leader to a follower that passes the question on may take.
+/// The maximum time to wait for the leader's response to a forwarded request, and for the leader to
+/// confirm its commit index.
 const PASS_WITHIN: Duration = Duration::from_secs(2);
 
-/// Pause before every peer is asked again.
+/// The pause before all peers are asked again.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// What a wiped master is quarantined for.
+/// The reason that is recorded when a wiped master is quarantined.
 const CAUSE: &str = "the data directory holds this master's credentials and nothing else, \
                      and the cluster counts on what it had acknowledged";
 
-/// Whether the directory of `credentials` lost what it held; the cause, if so. Asks the cluster
-/// only if the directory itself cannot say, and then waits until a leader answers. `bootstrap`:
-/// whether the first command of a new cluster waits here.
+/// Checks at start-up whether the data directory `dir` has lost its data. Returns the reason to
+/// quarantine the master, or `None` if it may start.
+///
+/// Asks the cluster only if the local files are inconclusive, and then waits until a leader
+/// responds. `bootstrap` is true if the directory holds the pending first command of a new cluster,
+/// in which case no data is expected yet.
 pub async fn look(
     dir: &Path,
     credentials: &Credentials,
@@ -51,19 +55,22 @@ pub async fn look(
         return None;
     }
 
+    // A master that is past joining, or has stored a master list, must have had data.
     let master_list = credentials.master_list.verify(&credentials.ca).ok()?.into_inner();
-    let joins =
+    let is_joining =
         master_list.master(credentials.master).is_some_and(|own| own.state == MasterState::Joining);
-    if !joins || dir.join(MASTER_LIST_FILE).exists() {
+    if !is_joining || dir.join(MASTER_LIST_FILE).exists() {
         return Some(CAUSE.into());
     }
 
+    // The master appears to be new. Only the leader can confirm that.
     mesh.learn(&master_list);
-    ask_until_known(&master_list, credentials.master, mesh).await.then(|| CAUSE.into())
+    let had_data = ask_until_known(&master_list, credentials.master, mesh).await;
+    had_data.then(|| CAUSE.into())
 }
 
-/// Whether there is anything of a log, a state or a snapshot; whether they fit each other is the
-/// store's affair.
+/// Returns whether `dir` contains any files of a log, tables or snapshots. The store checks later
+/// that they are consistent.
 fn holds_data(dir: &Path) -> bool {
     let holds = |name: &str| {
         std::fs::read_dir(dir.join(name)).is_ok_and(|mut entries| entries.next().is_some())
@@ -71,21 +78,24 @@ fn holds_data(dir: &Path) -> bool {
     [LOG, STATE, SNAPSHOTS].into_iter().any(holds)
 }
 
+/// Asks the peers whether the cluster relies on data of the master `own`, and retries until one
+/// gives a definite response. Returns `true` if it does.
 async fn ask_until_known(master_list: &MasterList, own: MasterId, mesh: &Arc<Mesh>) -> bool {
-    let mut told = false;
+    let mut logged = false;
     loop {
         for peer in master_list.masters.iter().filter(|peer| peer.id != own) {
-            let asked =
+            let response =
                 mesh.ask(peer.id, Channel::Work, &Request::Known { master: own }, ASK_WITHIN).await;
-            match asked {
+            match response {
                 Ok(Response::Known(Some(known))) => return known,
-                // It was removed meanwhile, and will hear that as soon as it runs.
+                // This master was removed meanwhile. It will find that out as soon as it runs.
                 Ok(Response::Expelled(_)) => return false,
                 Ok(_) | Err(_) => {}
             }
         }
 
-        if !std::mem::replace(&mut told, true) {
+        if !logged {
+            logged = true;
             tracing::info!(
                 "waiting for a leader of the cluster, before this master takes part for the first \
                  time"
@@ -96,7 +106,11 @@ async fn ask_until_known(master_list: &MasterList, own: MasterId, mesh: &Arc<Mes
     }
 }
 
-/// Whether the cluster counts on what `master` holds, as the leader knows it.
+/// Returns whether the cluster relies on data that `master` should hold. It does if the master has
+/// finished joining, has acknowledged log entries, or is a voter.
+///
+/// Only the leader can decide this, so a follower forwards the request. Returns `None` if no leader
+/// gives a confirmed response.
 pub async fn known(consensus: &Consensus, master: MasterId) -> Option<bool> {
     let quorum = consensus.quorum();
     let leader = quorum.leader.filter(|_| quorum.contact)?;
@@ -114,10 +128,11 @@ pub async fn known(consensus: &Consensus, master: MasterId) -> Option<bool> {
     consensus.confirm(PASS_WITHIN).await.ok()?;
     let master_list = consensus.tables().master_list()?.peek().ok()?;
     let group = consensus.group().leader_state();
-    let was_sent = group.matched.get(&master).copied().flatten().is_some_and(|index| index > 0);
-    let serves =
+    let has_acknowledged =
+        group.matched.get(&master).copied().flatten().is_some_and(|index| index > 0);
+    let has_joined =
         master_list.master(master).is_some_and(|record| record.state != MasterState::Joining);
-    Some(serves || was_sent || group.voters.contains(&master))
+    Some(has_joined || has_acknowledged || group.voters.contains(&master))
 }
 
 #[cfg(test)]

@@ -1,16 +1,20 @@
-//! Makes the chosen survivor carry the truth on alone.
+//! Turns the chosen survivor into the only voter of its cluster, under a new generation.
 //!
 //! ```text
-//!   log and tables, opened as a start would ─▶ a scratch copy with every entry applied: CA, newest generation
-//!      ─▶ the root key from the safe is that CA's
-//!      ─▶ certificates and master list of the next generation ─▶ two entries at the end of the log, in one write
-//!      ─▶ credentials ─▶ `run`: elects itself, applies everything, serves
+//!   1. Open the log and the tables, as a normal start would.
+//!   2. Apply the whole log to a scratch copy of the tables. Read the CA and the newest generation.
+//!   3. Check that the operator's root key belongs to that CA.
+//!   4. Issue the certificates and the master list of the next generation.
+//!   5. Append two entries to the log, in one write.
+//!   6. Store the new credentials. `run` then elects this master, applies everything and serves.
 //! ```
 //!
-//! **Invariants.** Until the two entries are durable nothing has changed but a scratch directory;
-//! from then on the directory can only become the recovered master, and the same command finishes
-//! what was interrupted. The scratch copy is what decides, so that a master list or a generation
-//! that is in the log and not yet in the tables counts.
+//! Until the two entries are durable, only a scratch directory has changed. After that, the data
+//! directory can only become the recovered master, and running the same command again finishes an
+//! interrupted recovery.
+//!
+//! All decisions are based on the scratch copy, so that a master list or a generation counts even
+//! if it is only in the log and not yet in the tables.
 
 use super::plan::open;
 use super::{RecoverError, trial};
@@ -34,21 +38,21 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// What was recovered. Its `Display` is what the operator reads.
+/// The summary of a completed recovery. Its `Display` output is shown to the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovered {
-    /// Which cluster.
+    /// The id of the recovered cluster.
     pub cluster: ClusterId,
-    /// Its generation from now on.
+    /// The cluster's new generation.
     pub generation: u64,
-    /// This master.
+    /// The id of this master, now the only voter.
     pub master: MasterId,
-    /// Its name.
+    /// The name of this master.
     pub name: String,
-    /// The last entry that was kept; `None` if an earlier run had done it all but for the last
-    /// step.
+    /// The index of the last log entry that was kept. It is `None` if this run only finished an
+    /// earlier, interrupted recovery.
     pub kept: Option<u64>,
-    /// What became of files and pillar.
+    /// The revisions of files and pillar that were lost in the recovery.
     pub files: Losses,
     /// The data directory.
     pub data_dir: PathBuf,
@@ -83,8 +87,16 @@ impl fmt::Display for Recovered {
     }
 }
 
-/// Carries the truth of this directory on alone. `confirm` is the cluster that the operator means,
-/// `root_key` all of its CA's key. `copies` are other survivors' directories of repositories.
+/// Recovers the cluster from this master's data directory, making this master the only voter of a
+/// new generation. The master must not be running.
+///
+/// `confirm` is the id of the cluster that the operator intends to recover, and `root_key` is the
+/// complete key of its CA. `copies` are copies of other survivors' `repositories` directories, from
+/// which missing revisions of files are taken.
+///
+/// Fails with `OtherCluster` or `OtherKey` if `confirm` or `root_key` does not match, and with
+/// `OnlyVoter` if no recovery is needed. Also fails if the master is quarantined or its data cannot
+/// be read or written.
 pub fn apply(
     config: &Config,
     confirm: ClusterId,
@@ -98,6 +110,7 @@ pub fn apply(
         return Err(RecoverError::OtherCluster { held: credentials.cluster, given: confirm });
     }
 
+    // Check the root key against the CA that the complete log leads to.
     let Tried { ca, master_list, custody, secrets, files } = try_out(config, engine, &stores)?;
     if root_key.public_key() != ca.public_key {
         let held = ca.public_key.fingerprint();
@@ -105,16 +118,19 @@ pub fn apply(
         return Err(RecoverError::OtherKey { held: held.to_string(), given: given.to_string() });
     }
 
+    // An only voter whose certificate is up to date needs no recovery.
     let extent = force_new_cluster::extent(&stores.log, &stores.state)?;
-    let alone = extent.voters == BTreeSet::from([credentials.master]);
-    let held = credentials.certificate.peek().map_or(0, |certificate| certificate.generation);
-    if alone && held >= master_list.generation {
+    let is_only_voter = extent.voters == BTreeSet::from([credentials.master]);
+    let certificate_generation =
+        credentials.certificate.peek().map_or(0, |certificate| certificate.generation);
+    if is_only_voter && certificate_generation >= master_list.generation {
         return Err(RecoverError::Alone);
     }
 
-    // Alone under an older certificate: an earlier run wrote the log and was interrupted before the
-    // credentials.
-    let generation = if alone { master_list.generation } else { master_list.generation + 1 };
+    // If this master is the only voter but its certificate is older, an earlier run wrote the log
+    // and was interrupted before it stored the credentials. Reuse that run's generation.
+    let generation =
+        if is_only_voter { master_list.generation } else { master_list.generation + 1 };
     let state_secret = state_secret_of(&root_key, credentials.cluster, generation);
     let new_cluster = NewCluster {
         cluster: credentials.cluster,
@@ -124,17 +140,19 @@ pub fn apply(
         name: credentials.name.clone(),
         identity: Arc::clone(&credentials.identity),
         authority: Authority::new(credentials.cluster, root_key),
-        // The tables have taken it in already, if only the credentials are missing.
-        sharing: if alone { custody.holders.number } else { custody.next_number() },
+        // After an interrupted run, the tables already contain the new sharing of the CA's key.
+        sharing: if is_only_voter { custody.holders.number } else { custody.next_number() },
         ca_certificate_pem: ca.certificate_pem,
         state_secret,
         secrets,
         now: LogicalTime::from_unix_micros(clock.wall_unix_micros()),
     };
 
+    // Prepare the new credentials and collect the files. Then append the recovery's entries, unless
+    // an earlier run has done so.
     let (next, proposal) = new_cluster.prepare(config, entropy)?;
     let files = files.gather(&config.data_dir, copies)?;
-    if !alone {
+    if !is_only_voter {
         force_new_cluster::carry_on(
             &stores.log,
             &stores.state,
@@ -146,13 +164,14 @@ pub fn apply(
 
     drop(stores);
 
-    // Without the secrets of rotations that were cut short: the lost masters hold them too, and the
-    // next rotation would take one.
-    let ring = next.ring.store(disk, &config.data_dir);
-    ring.map_err(|source| CredentialsError::Io { path: config.data_dir.join(RING_FILE), source })?;
+    // Store a key ring without the secrets of interrupted rotations. The lost masters hold those
+    // secrets too, and the next rotation would reuse one.
+    let ring_stored = next.ring.store(disk, &config.data_dir);
+    ring_stored
+        .map_err(|source| CredentialsError::Io { path: config.data_dir.join(RING_FILE), source })?;
     next.store(disk, &config.data_dir)?;
 
-    let kept = (!alone).then_some(extent.last);
+    let kept = (!is_only_voter).then_some(extent.last);
     let Credentials { cluster, master, name, .. } = next;
     Ok(Recovered {
         cluster,
@@ -165,16 +184,19 @@ pub fn apply(
     })
 }
 
-/// A state secret that the disks of the lost masters do not hold. It is derived and not drawn, so
-/// that a run which finishes an interrupted one comes to the secret whose check is in the log
-/// already.
+/// Derives the state secret for a recovered cluster from the root key, so that the disks of the
+/// lost masters do not hold it.
+///
+/// The secret is derived instead of random, so that a run which finishes an interrupted recovery
+/// gets the secret whose check value is already in the log.
 fn state_secret_of(root_key: &Share, cluster: ClusterId, generation: u64) -> Zeroizing<[u8; 32]> {
     let purpose =
         format!("saltern state secret of {cluster} after the recovery to generation {generation}");
     Zeroizing::new(blake3::keyed_hash(&root_key.to_bytes(), purpose.as_bytes()).into())
 }
 
-/// What the truth will be once every entry of the log is applied.
+/// The parts of the replicated state that a recovery needs, as they will be once the whole log is
+/// applied.
 struct Tried {
     ca: CertificateAuthority,
     master_list: MasterList,
@@ -183,6 +205,8 @@ struct Tried {
     secrets: Vec<saltern_store::pillar::SealedSecret>,
 }
 
+/// Applies the whole log to a scratch copy of the tables, and returns the parts that a recovery
+/// needs.
 fn try_out(
     config: &Config,
     engine: &Arc<dyn Engine>,
@@ -191,11 +215,13 @@ fn try_out(
     trial::read(&config.data_dir, engine, stores, tried)?
 }
 
-fn tried(copy: &Tables) -> Result<Tried, RecoverError> {
-    let ca = copy.ca();
-    let master_list = copy.master_list();
-    let custody = copy.ca_custody()?;
-    let secrets = copy.sealed_secrets()?;
+/// Reads the parts that a recovery needs from the replayed tables. Fails with `Empty` if the tables
+/// contain no bootstrapped cluster.
+fn tried(tables: &Tables) -> Result<Tried, RecoverError> {
+    let ca = tables.ca();
+    let master_list = tables.master_list();
+    let custody = tables.ca_custody()?;
+    let secrets = tables.sealed_secrets()?;
     let (Some(ca), Some(master_list), Some(custody)) = (ca, master_list, custody) else {
         return Err(RecoverError::Empty);
     };
@@ -206,5 +232,5 @@ fn tried(copy: &Tables) -> Result<Tried, RecoverError> {
             cause: error.to_string(),
         };
     let master_list = master_list.verify(&ca.public_key).map_err(corrupt)?.into_inner();
-    Ok(Tried { ca, master_list, custody, secrets, files: Wanted::of(copy) })
+    Ok(Tried { ca, master_list, custody, secrets, files: Wanted::of(tables) })
 }

@@ -1,19 +1,24 @@
-//! `saltern-master recover`: what to do when a majority of the masters is gone for good.
+//! `saltern-master recover`: restores a working cluster after a majority of the masters is
+//! permanently lost.
 //!
 //! ```text
-//!   on each survivor:  recover plan                     what it holds, as text and as one line to carry to the others
-//!   anywhere:          recover plan --report LINE …     which one to choose, what is kept, what no survivor can know
-//!   on the chosen one: recover apply --confirm CLUSTER --root-key FILE    carries the truth on alone, under a higher generation
+//!   on each survivor:   recover plan
+//!       prints what the survivor holds, as text and as a one-line report
+//!   anywhere:           recover plan --report LINE …
+//!       compares the reports: which survivor to choose, what is kept, what may be lost
+//!   on the chosen one:  recover apply --confirm CLUSTER --root-key FILE
+//!       makes it the only voter of the cluster, under a higher generation
 //! ```
 //!
-//! **Invariants.** Planning changes nothing that a start would not. Nothing that the chosen master
-//! holds is lost: entries that it holds and does not know to be committed are brought back with the
-//! rest, because some of them may have been acknowledged. What was only ever on the lost disks
-//! cannot come back, and no survivor can say how much that is: the plan says after which entry and
-//! which time it would be.
+//! Planning changes nothing on disk that a normal start would not change. Nothing that the chosen
+//! master holds is lost. Even entries that it does not know to be committed are kept, because some
+//! of them may have been acknowledged.
 //!
-//! **It refuses** to work on a master that runs, and where a majority is still there: then there is
-//! nothing to recover.
+//! Entries that were only on the lost disks cannot be recovered, and no survivor can tell how many
+//! there were. The plan states the entry and the time after which they would have been written.
+//!
+//! Recovery does not run on a master that is running. It is also not for a cluster that still has a
+//! majority, because then there is nothing to recover.
 
 pub mod apply;
 pub mod plan;
@@ -30,19 +35,19 @@ use saltern_store::StoreError;
 use saltern_wire::ClusterId;
 use std::path::PathBuf;
 
-/// Why nothing was recovered.
+/// The reason why planning or applying a recovery failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// There is no master in the directory.
+    /// The data directory holds no usable credentials of a master.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// Its data cannot be trusted.
+    /// The master is quarantined, so its data cannot be trusted.
     #[error(
         "this master is quarantined ({cause}): recover on another survivor; \
          only if there is none, restore a backup"
     )]
     Quarantined {
-        /// What was found.
+        /// The reason for the quarantine.
         cause: String,
     },
     /// The tables or the log cannot be opened.
@@ -51,24 +56,24 @@ pub enum RecoverError {
     /// Revisions of files cannot be read or written.
     #[error(transparent)]
     Files(#[from] saltern_repository::RepositoryError),
-    /// The log cannot be read or carried on.
+    /// The log cannot be read, or the recovery's entries cannot be appended to it.
     #[error(transparent)]
     ForceNewCluster(#[from] ForceNewClusterError),
-    /// The CA does not open, or a certificate was not made.
+    /// The CA's key cannot be used, or a certificate could not be issued.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The truth on this disk was never bootstrapped.
-    #[error("this master holds no truth yet (it never caught up): choose another survivor")]
+    /// This master has no replicated data because it never caught up, or no report was given.
+    #[error("this master has no replicated data (it never caught up): choose another survivor")]
     Empty,
-    /// Not the cluster that the operator means.
+    /// The master or a report belongs to a different cluster than the one that was given.
     #[error(
         "this is a master of the cluster {held}, not of {given}: \
          say --confirm {held} if it is the one you mean"
     )]
     OtherCluster {
-        /// What it is.
+        /// The id of the cluster that the master belongs to.
         held: ClusterId,
-        /// What was said.
+        /// The cluster id that was given.
         given: ClusterId,
     },
     /// The root key is that of another cluster.
@@ -77,38 +82,40 @@ pub enum RecoverError {
          bring the one that its `init` wrote; nothing changed"
     )]
     OtherKey {
-        /// The cluster's CA.
+        /// The fingerprint of the cluster's CA.
         held: String,
-        /// The root key's.
+        /// The fingerprint of the given root key.
         given: String,
     },
-    /// It is a majority by itself.
+    /// This master is the only voter, so it can start without a recovery.
     #[error(
         "this master is the only voter: there is no other disk to miss, \
          start it with `saltern-master run`"
     )]
     Alone,
-    /// A report that was carried here is none.
+    /// A `--report` argument is not a valid report of a survivor.
     #[error("{text:?} is no report of `saltern-master recover plan`: {cause}")]
     Report {
-        /// What was given, shortened.
+        /// The start of the rejected text.
         text: String,
-        /// Why not.
+        /// The error from parsing the text.
         cause: String,
     },
     /// A file cannot be read or written.
     #[error("{path}: {source}; run the same command again")]
     File {
-        /// Which file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
 }
 
 impl RecoverError {
-    /// sysexits.h: 64 for what was said wrongly, 65 for data that cannot be trusted, 70 for a
-    /// fault, 74 for the disk, 75 for a directory in use, 78 for one that holds no master.
+    /// Returns the process exit code for this error, following `sysexits.h`: 64 for wrong usage, 65
+    /// for data that cannot be trusted, 70 for an internal fault, 74 for a disk error, 75 for a
+    /// data directory that is in use, 77 for a wrong root key, and 78 for a directory that holds no
+    /// master.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::OtherCluster { .. } | Self::Alone | Self::Report { .. } => 64,

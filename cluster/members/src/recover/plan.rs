@@ -1,5 +1,5 @@
-//! What survivors hold, and what follows from it. Reading is separate from judging: [`report`]
-//! looks at one disk, [`Plan`] is a pure function of reports.
+//! Reports on the surviving masters, and the recovery plan that follows from them. [`report`] reads
+//! one master's disk. [`RecoveryPlan`] is a pure function of such reports.
 
 use super::revisions::Holdings;
 use super::{RecoverError, trial};
@@ -18,37 +18,41 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-/// What one survivor holds.
+/// A summary of the data on one surviving master's disk, used to choose the master to recover from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Which cluster.
+    /// The id of the survivor's cluster.
     pub cluster: ClusterId,
-    /// Who.
+    /// The survivor's id.
     pub master: MasterId,
-    /// Its name.
+    /// The survivor's name.
     pub name: String,
-    /// The generation of the newest master list that it holds.
+    /// The generation of the newest master list that the survivor holds.
     pub generation: u64,
-    /// The last entry it holds; 0 for none.
+    /// The index of the survivor's last log entry, or 0 if the log is empty.
     pub last: u64,
-    /// The term of the leader that wrote it.
+    /// The Raft term of the last log entry.
     pub last_term: u64,
-    /// When that entry was made, in the truth's time.
+    /// The cluster time at which the last log entry was written.
     pub last_time: LogicalTime,
-    /// The last entry that it knows to be committed.
+    /// The highest log index that the survivor knows to be committed.
     pub committed: u64,
-    /// The last entry in its tables.
+    /// The highest log index that is applied to the survivor's tables.
     pub applied: u64,
-    /// Who votes, by the newest membership it holds, with names as far as it knows them.
+    /// The ids and names of the voters in the survivor's newest Raft membership. A master whose
+    /// name is unknown is called `master <id>`.
     pub voters: Vec<(MasterId, String)>,
-    /// Who learns.
+    /// The ids and names of the learners in the survivor's newest Raft membership.
     pub learners: Vec<(MasterId, String)>,
-    /// Its revisions of files and pillar.
+    /// The revisions of files and pillar that the survivor has and lacks.
     #[serde(default)]
     pub files: Holdings,
 }
 
-/// Looks at the disk of a master that does not run.
+/// Reads the data directory of a stopped master and summarises it for the recovery plan.
+///
+/// Fails if the master is running or quarantined, or if its credentials, stores or repositories
+/// cannot be read.
 pub fn report(
     config: &Config,
     engine: &Arc<dyn Engine>,
@@ -56,44 +60,47 @@ pub fn report(
 ) -> Result<Report, RecoverError> {
     let (credentials, stores) = open(config, engine, disk)?;
     let extent = force_new_cluster::extent(&stores.log, &stores.state)?;
+
+    // Use the newer of the two master lists, from the credentials and from the tables.
     let master_list = credentials
         .master_list
         .verify(&credentials.ca)
         .map(saltern_wire::crypto::Verified::into_inner);
-    let mut known = master_list.ok();
-    if let Some(held) = stores.state.master_list().and_then(|signed| signed.peek().ok())
-        && known.as_ref().is_none_or(|known| held.replaces(known))
+    let mut newest = master_list.ok();
+    if let Some(in_tables) = stores.state.master_list().and_then(|signed| signed.peek().ok())
+        && newest.as_ref().is_none_or(|newest| in_tables.replaces(newest))
     {
-        known = Some(held);
+        newest = Some(in_tables);
     }
 
-    let named = |ids: BTreeSet<MasterId>| {
+    let with_names = |ids: BTreeSet<MasterId>| {
         let name = |id: MasterId| {
-            let record = known.as_ref().and_then(|known| known.master(id));
+            let record = newest.as_ref().and_then(|newest| newest.master(id));
             (id, record.map_or_else(|| format!("master {id}"), |record| record.name.clone()))
         };
         ids.into_iter().map(name).collect()
     };
 
     let Extent { last, last_term, last_stamp, committed, applied, voters, learners, .. } = extent;
-    let wanted = trial::read(&config.data_dir, engine, &stores, Wanted::of)?;
+    let required_files = trial::read(&config.data_dir, engine, &stores, Wanted::of)?;
     Ok(Report {
         cluster: credentials.cluster,
         master: credentials.master,
         name: credentials.name,
-        generation: known.as_ref().map_or(0, |known| known.generation),
+        generation: newest.as_ref().map_or(0, |newest| newest.generation),
         last,
         last_term,
         last_time: last_stamp.max(stores.state.time()),
         committed,
         applied,
-        voters: named(voters),
-        learners: named(learners),
-        files: Holdings::new(&wanted, &salvage::whole(&config.data_dir)?),
+        voters: with_names(voters),
+        learners: with_names(learners),
+        files: Holdings::new(&required_files, &salvage::whole(&config.data_dir)?),
     })
 }
 
-/// Opens a survivor's data as a start would: whole, or not at all.
+/// Opens a survivor's credentials and stores, as a normal start would. Fails if any part cannot be
+/// opened or the master is quarantined.
 pub(super) fn open(
     config: &Config,
     engine: &Arc<dyn Engine>,
@@ -101,18 +108,18 @@ pub(super) fn open(
 ) -> Result<(Credentials, Stores<StoredEntry>), RecoverError> {
     let dir = &config.data_dir;
     let credentials = Credentials::load(disk, dir)?;
-    let file = |source| RecoverError::File {
+    let to_error = |source| RecoverError::File {
         path: dir.join(saltern_consensus::quarantine::QUARANTINE_FILE),
         source,
     };
-    if let Some(quarantine) = Quarantine::read(disk, dir).map_err(file)? {
+    if let Some(quarantine) = Quarantine::read(disk, dir).map_err(to_error)? {
         return Err(RecoverError::Quarantined { cause: quarantine.cause });
     }
 
     let stores = Stores::open(Arc::clone(engine), dir, FlushBy::Thread)?;
 
-    // A snapshot that was received and not installed when the machine died: a start would go on
-    // from it.
+    // The machine may have died after receiving a snapshot but before installing it. A normal start
+    // would install it now.
     if let Some(snapshot) = stores.snapshots.current()
         && snapshot.manifest.applied > stores.state.applied_index()
     {
@@ -123,7 +130,10 @@ pub(super) fn open(
 }
 
 impl Report {
-    /// Reads the line that another survivor printed.
+    /// Parses the one-line report that `recover plan` printed on another survivor, with or without
+    /// its `report` prefix.
+    ///
+    /// Fails with `InvalidReport` if the text is not such a report.
     pub fn parse(text: &str) -> Result<Self, RecoverError> {
         let refuse = |error: serde_json::Error| RecoverError::Report {
             text: text.chars().take(80).collect(),
@@ -133,13 +143,14 @@ impl Report {
             .map_err(refuse)
     }
 
-    /// The line to carry to the others.
+    /// Returns the report as one line of JSON, which the operator copies to another survivor.
     pub fn line(&self) -> String {
-        // Every field has a JSON form.
+        // Serialising cannot fail, because every field has a JSON form.
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// What decides which log is the longer one: Raft's own order.
+    /// Returns the key by which survivors are compared. As in Raft, the last term counts first and
+    /// then the last index. The commit index breaks ties.
     fn rank(&self) -> (u64, u64, u64) {
         (self.last_term, self.last, self.committed)
     }
@@ -168,19 +179,22 @@ impl fmt::Display for Report {
     }
 }
 
-/// What to do about a cluster of which these survivors are left.
+/// The recommendation for recovering a cluster, derived from the reports of its survivors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// The survivors, the one to choose first.
+    /// The survivors' reports, with the newest log first. The first is the master to recover from.
     pub survivors: Vec<Report>,
-    /// Voters that no report is from.
+    /// The ids and names of the voters for which no report was given.
     pub missing: Vec<(MasterId, String)>,
-    /// How many voters make a majority.
+    /// The number of voters that form a majority.
     pub majority: usize,
 }
 
 impl Plan {
-    /// Judges reports of one cluster. Refused: none, or of several clusters.
+    /// Builds the plan from the survivors' reports. Several reports of the same master count once.
+    ///
+    /// Fails with `Empty` if there are no reports, and with `OtherCluster` if they are from
+    /// different clusters.
     pub fn of(mut reports: Vec<Report>) -> Result<Self, RecoverError> {
         reports.sort_by_key(|report| (std::cmp::Reverse(report.rank()), report.master));
         let mut seen = BTreeSet::new();
@@ -190,14 +204,14 @@ impl Plan {
             return Err(RecoverError::OtherCluster { held: best.cluster, given: other.cluster });
         }
 
-        let here = |id: &MasterId| reports.iter().any(|report| report.master == *id);
-        let missing = best.voters.iter().filter(|(id, _)| !here(id)).cloned().collect();
+        let has_report = |id: &MasterId| reports.iter().any(|report| report.master == *id);
+        let missing = best.voters.iter().filter(|(id, _)| !has_report(id)).cloned().collect();
         let majority = best.voters.len() / 2 + 1;
         Ok(Self { survivors: reports, missing, majority })
     }
 
-    /// Whether the survivors are a majority: then nothing is lost, and nothing needs to be
-    /// recovered.
+    /// Returns whether the survivors form a majority of the voters. If so, nothing is lost and no
+    /// recovery is needed.
     pub fn is_majority(&self) -> bool {
         self.survivors
             .first()
@@ -210,10 +224,10 @@ impl fmt::Display for Plan {
         let Some(best) = self.survivors.first() else { return Ok(()) };
         let missing: Vec<_> =
             self.missing.iter().map(|(id, name)| format!("{name} ({id})")).collect();
-        let here = best.voters.len() - self.missing.len();
+        let surviving_voters = best.voters.len() - self.missing.len();
         writeln!(
             f,
-            "survivors   {here} of {} voters are here, {} make a majority",
+            "survivors   {surviving_voters} of {} voters are here, {} make a majority",
             best.voters.len(),
             self.majority
         )?;
@@ -230,6 +244,7 @@ impl fmt::Display for Plan {
             );
         }
 
+        // Name the survivor to choose, and what the recovery keeps.
         let name = &best.name;
         let last = best.last;
         let time = best.last_time;
@@ -249,16 +264,18 @@ impl fmt::Display for Plan {
             )?;
         }
 
+        // List what is lost: revisions of files, entries of other survivors, and entries of the
+        // lost masters.
         let others: Vec<_> =
             self.survivors[1..].iter().map(|other| (other.name.as_str(), &other.files)).collect();
         best.files.tell(&others, f)?;
 
         for other in &self.survivors[1..] {
-            let lacks =
+            let extra_entries =
                 if other.last > last { format!("entries behind {last}") } else { "nothing".into() };
             writeln!(
                 f,
-                "given up    {} holds {lacks} that {name} lacks; \
+                "given up    {} holds {extra_entries} that {name} lacks; \
                  it joins again with an empty directory",
                 other.name
             )?;
@@ -274,6 +291,7 @@ impl fmt::Display for Plan {
             missing.join(" and ")
         )?;
 
+        // End with the consequences, a warning and the command to run.
         writeln!(
             f,
             "cancelled   jobs that are open in it: no minion may run what a lost master signed"

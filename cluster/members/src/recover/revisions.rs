@@ -1,4 +1,4 @@
-//! Which revisions of files and pillar survive, for the plan of a recovery. Pure.
+//! Works out which revisions of files and pillar survive, for a recovery plan. The module is pure.
 
 use saltern_fileserver::salvage::{RevisionSet, Wanted};
 use saltern_wire::files::TreeKind;
@@ -6,35 +6,40 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The revisions of one survivor, by short ids: an operator carries them in one line.
+/// The revisions of files and pillar that one surviving master has and lacks. Commit ids are
+/// abbreviated, because the operator copies the report as a single line.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holdings {
-    /// Those that are whole on its disk.
+    /// The commits that are complete on the survivor's disk, by kind of tree.
     whole: BTreeMap<TreeKind, BTreeSet<String>>,
-    /// Those that its log names beyond these.
+    /// The revisions that the survivor's log refers to but that are not complete on its disk.
     lacking: Vec<Lacking>,
 }
 
+/// A revision that a survivor's log refers to but that is not complete on its disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Lacking {
     tree: TreeKind,
     environment: String,
     commit: String,
+    /// Whether this is the current revision of its environment.
     current: bool,
 }
 
 impl Holdings {
-    pub(super) fn new(wanted: &Wanted, whole: &RevisionSet) -> Self {
+    /// Compares the revisions that the log refers to (`required`) with those that are `complete` on
+    /// the disk.
+    pub(super) fn new(required: &Wanted, complete: &RevisionSet) -> Self {
         let mut holdings = Self::default();
-        for (tree, commit) in whole {
+        for (tree, commit) in complete {
             holdings.whole.entry(*tree).or_default().insert(commit.short());
         }
 
-        for record in &wanted.environments {
-            let lacking = record
+        for record in &required.environments {
+            let missing = record
                 .revisions()
-                .filter(|revision| !whole.contains(&(record.tree, revision.commit)));
-            holdings.lacking.extend(lacking.map(|revision| Lacking {
+                .filter(|revision| !complete.contains(&(record.tree, revision.commit)));
+            holdings.lacking.extend(missing.map(|revision| Lacking {
                 tree: record.tree,
                 environment: record.name.to_string(),
                 commit: revision.commit.short(),
@@ -45,8 +50,8 @@ impl Holdings {
         holdings
     }
 
-    /// One line for each revision that this survivor lacks. `others` are the other survivors, by
-    /// name.
+    /// Writes one line for each revision that this survivor lacks, stating which other survivor has
+    /// it or that it is lost. `others` are the names and revisions of the other survivors.
     pub(super) fn tell(&self, others: &[(&str, &Self)], f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Lacking { tree, environment, commit, current } in &self.lacking {
             let revision = format!(
@@ -54,9 +59,10 @@ impl Holdings {
                 if *current { "current" } else { "earlier" }
             );
 
-            match others.iter().find(|(_, other)| {
-                other.whole.get(tree).is_some_and(|whole| whole.contains(commit))
-            }) {
+            let holder = others.iter().find(|(_, other)| {
+                other.whole.get(tree).is_some_and(|commits| commits.contains(commit))
+            });
+            match holder {
                 Some((name, _)) => writeln!(
                     f,
                     "bring       {revision} is on {name}: copy `repositories` from its data \

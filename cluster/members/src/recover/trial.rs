@@ -1,4 +1,5 @@
-//! What the truth of a survivor will be once every entry of its log is applied, tried on a copy.
+//! Applies a survivor's whole log to a scratch copy of its tables, to see the resulting state
+//! without changing the real tables.
 
 use super::RecoverError;
 use saltern_consensus::raft::{StoredEntry, force_new_cluster};
@@ -8,11 +9,12 @@ use saltern_store::{Stores, Tables};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Where the log is tried out, in the data directory. Left over by a crash, it is removed by the
-/// next run.
+/// The name of the scratch directory inside the data directory. If a crash leaves it behind, the
+/// next run removes it.
 const SCRATCH: &str = "recover-scratch";
 
-/// What `read` finds in those tables.
+/// Copies the tables to a scratch directory, applies the rest of the log to the copy, and returns
+/// the result of calling `read` on it. Removes the copy afterwards.
 pub(super) fn read<T>(
     data_dir: &Path,
     engine: &Arc<dyn Engine>,
@@ -22,8 +24,8 @@ pub(super) fn read<T>(
     let dir = data_dir.join(SCRATCH);
     let copy = scratch(Arc::clone(engine), &stores.state, &dir)?;
     force_new_cluster::replay(&stores.log, &copy)?;
-    let found = read(&copy);
+    let result = read(&copy);
     drop(copy);
     engine.remove(&dir)?;
-    Ok(found)
+    Ok(result)
 }

@@ -1,6 +1,8 @@
-//! What a leader does for masters that are far from each other: it chooses the timing that fits, if
-//! that is left to it, and hands leadership over to the region that is to lead. And what every
-//! master asks before it starts anew.
+//! Executes the decisions about timing and regions on a running master.
+//!
+//! The leader chooses a timing profile that fits the latencies, if the profile is set to `auto`,
+//! and hands leadership to the preferred region. Every master waits here for its turn to restart
+//! with a new profile.
 
 use super::preferred::{Preference, Voter};
 use super::turn::{Seen, Turn, turn};
@@ -16,20 +18,22 @@ use saltern_wire::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Pause between two looks of a leader.
+/// The interval between two checks of the timing profile and of the leader's region.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Entries that a master may lack that leadership is handed to.
+/// The maximum number of log entries by which a master may lag when it is handed leadership.
 const LAG_MAX: u64 = 500;
 
-/// Pause after a handover that was tried, before anything else is: an election takes that long at
-/// most.
+/// The pause after an attempt to transfer leadership, before anything else is tried. An election
+/// takes at most this long.
 const HANDED_OVER_REST: Duration = Duration::from_secs(5);
 
-/// Looks at which a master's turn has to have come before it takes it: longer than a probe is old.
+/// The number of consecutive checks that must find it to be this master's turn before it restarts
+/// or hands over leadership. Together they take longer than the age of any probe result.
 const LOOKS_BEFORE_TURN: u32 = 3;
 
-/// The duty of a leader. Runs until its future is dropped.
+/// Periodically adapts the timing profile and moves leadership to the preferred region, whenever
+/// this master is the leader. Runs until the future is dropped.
 pub async fn lead_all(consensus: Consensus) {
     let mut preference = Preference::default();
     loop {
@@ -51,14 +55,17 @@ fn master_list(consensus: &Consensus) -> Option<MasterList> {
     consensus.tables().master_list()?.peek().ok()
 }
 
-/// How long a master of the preferred region has to be well.
+/// Returns how long a master in the preferred region must be continuously healthy before it is
+/// handed leadership.
 fn stable(settings: &Settings) -> Duration {
     Duration::from_secs(settings.preferred_region_seconds).min(super::preferred::PATIENCE_MAX)
 }
 
-/// Slows the timing down if it was left to measuring and a voter, or one that would be, is too far
-/// for it. Never speeds it up: what was far once may be far again, and an operator who brought
-/// masters together can say so.
+/// Switches the cluster to a slower timing profile if the profile is `auto` and the latency of a
+/// current or future voter is too high for the current one.
+///
+/// Never switches to a faster profile, because a link that was slow once may be slow again. An
+/// operator who has moved the masters closer together can set the profile explicitly.
 async fn choose_timing(consensus: &Consensus, settings: &Settings, master_list: &MasterList) {
     if settings.profile != ProfileChoice::Auto {
         return;
@@ -89,29 +96,31 @@ async fn choose_timing(consensus: &Consensus, settings: &Settings, master_list: 
     }
 }
 
-/// Voters, and those that would be if they were near enough.
+/// Returns the current voters. If there is a free voter slot, also includes the masters that are
+/// meant to vote and are not draining.
 fn electorate(consensus: &Consensus, master_list: &MasterList) -> BTreeSet<MasterId> {
     let group = consensus.group().leader_state();
-    let mut all = group.voters;
-    if all.len() < VOTERS_MAX {
-        let joining = master_list
+    let mut voters = group.voters;
+    if voters.len() < VOTERS_MAX {
+        let candidates = master_list
             .masters
             .iter()
             .filter(|master| master.state != MasterState::Draining && master.role == Role::Voter);
-        all.extend(joining.map(|master| master.id));
+        voters.extend(candidates.map(|master| master.id));
     }
-    all
+    voters
 }
 
-/// Whether a learner that has caught up is near enough to vote. Asked by the leader before it
-/// promotes one.
+/// Returns whether the latency of the learner `id` is low enough for it to vote under the current
+/// timing. The leader checks this before it promotes a learner.
 pub fn may_vote(consensus: &Consensus, id: MasterId) -> bool {
     let pairs = consensus.latencies().pairs(consensus.id());
     let voters = consensus.group().leader_state().voters;
     timing::near_enough(consensus.timing(), &pairs, consensus.id(), id, &voters)
 }
 
-/// Hands leadership over to a voter of the preferred region whose time has come.
+/// Transfers leadership to a voter in the preferred region, if this leader is outside that region
+/// and such a voter has been healthy for long enough.
 async fn prefer(
     consensus: &Consensus,
     settings: &Settings,
@@ -120,17 +129,19 @@ async fn prefer(
 ) {
     let now = consensus.clock().monotonic();
     let region = |id: MasterId| master_list.master(id).map(|record| record.region.as_str());
-    let wanted = settings.preferred_region.as_str();
-    if wanted.is_empty() || region(consensus.id()) == Some(wanted) {
-        return preference.handle_rest(stable(settings), now);
+    let preferred = settings.preferred_region.as_str();
+    if preferred.is_empty() || region(consensus.id()) == Some(preferred) {
+        preference.handle_rest(stable(settings), now);
+        return;
     }
 
     let group = consensus.group().leader_state();
-    let of_region = group.voters.iter().filter(|id| region(**id) == Some(wanted));
+    let in_region = group.voters.iter().filter(|id| region(**id) == Some(preferred));
     let voters: Vec<Voter> =
-        of_region.map(|id| voter(consensus, settings, master_list, *id, &group.voters)).collect();
+        in_region.map(|id| voter(consensus, settings, master_list, *id, &group.voters)).collect();
+
     let Some(successor) = preference.handle_look(&voters, stable(settings), now) else { return };
-    tracing::info!(%successor, region = wanted, "handing leadership over to the region that is to lead");
+    tracing::info!(%successor, region = preferred, "handing leadership over to the region that is to lead");
     if let Err(error) = consensus.group().transfer(successor).await {
         tracing::warn!(%error, "leadership was not handed over; trying again later");
     }
@@ -138,7 +149,8 @@ async fn prefer(
     tokio::time::sleep(HANDED_OVER_REST).await;
 }
 
-/// What speaks for a voter, and against it.
+/// Assesses the voter `id` as a future leader: whether it is healthy, and how long its commits
+/// would take.
 fn voter(
     consensus: &Consensus,
     settings: &Settings,
@@ -153,38 +165,54 @@ fn voter(
         .copied()
         .flatten()
         .is_some_and(|index| index + LAG_MAX >= group.last_log);
-    let roomy = consensus.room_of(id).is_some_and(|room| room.level() == Level::Normal);
+    let has_disk_space = consensus.room_of(id).is_some_and(|disk| disk.level() == Level::Normal);
     let active = master_list.master(id).is_some_and(|record| record.state == MasterState::Active);
+
+    // By its own measurements, the candidate must reach a majority, counting itself.
     let latencies = consensus.latencies();
-    let own_row = latencies.of(id);
-    let heard = own_row.iter().filter(|link| link.reachable && voters.contains(&link.to)).count();
-    let majority = 1 + heard > voters.len() / 2;
-    let in_time = latencies.runs(id).is_none_or(|runs| runs == settings.timing);
-    let mut trips: Vec<u64> = own_row
+    let links = latencies.of(id);
+    let reachable_voters =
+        links.iter().filter(|link| link.reachable && voters.contains(&link.to)).count();
+    let reaches_majority = 1 + reachable_voters > voters.len() / 2;
+    let has_current_profile = latencies.runs(id).is_none_or(|profile| profile == settings.timing);
+
+    // A commit takes as long as the round trip to the slowest voter that is needed for a majority.
+    let mut round_trips: Vec<u64> = links
         .iter()
         .filter(|link| voters.contains(&link.to))
         .map(|link| link.round_trip.p50_us)
         .collect();
-    trips.sort_unstable();
-    let needed = voters.len() / 2;
-    let commit_us = if needed == 0 { Some(0) } else { trips.get(needed - 1).copied() };
+    round_trips.sort_unstable();
+    let acks_needed = voters.len() / 2;
+    let commit_us =
+        if acks_needed == 0 { Some(0) } else { round_trips.get(acks_needed - 1).copied() };
+
     let reachable = latencies.to(id).is_some() && consensus.room_of(id).is_some();
-    Voter { id, fit: reachable && caught_up && roomy && active && majority && in_time, commit_us }
+    Voter {
+        id,
+        fit: reachable
+            && caught_up
+            && has_disk_space
+            && active
+            && reaches_majority
+            && has_current_profile,
+        commit_us,
+    }
 }
 
-/// Ends when this master is to start anew, with the profile that it is to run with then. A leader
-/// hands over first.
+/// Waits until this master should restart to adopt a changed timing profile, and returns that
+/// profile. If this master is the leader, it transfers leadership first.
 pub async fn turn_to_start(consensus: &Consensus) -> Profile {
-    let mut looks = 0;
+    let mut polls = 0;
     loop {
         consensus.next_period(LOOK_EVERY).await;
         match own_turn(consensus) {
-            Turn::Wait => looks = 0,
-            // Looked at again: what one probe said may be the state of a second ago.
-            Turn::Start | Turn::HandOver(_) if looks < LOOKS_BEFORE_TURN => looks += 1,
+            Turn::Wait => polls = 0,
+            // Check a few more times before acting, because a probe result may be a second old.
+            Turn::Start | Turn::HandOver(_) if polls < LOOKS_BEFORE_TURN => polls += 1,
             Turn::Start => return consensus.tables().settings().timing,
             Turn::HandOver(successor) => {
-                looks = 0;
+                polls = 0;
                 tracing::info!(%successor, "handing leadership over before starting anew with another profile");
                 if let Err(error) = consensus.group().transfer(successor).await {
                     tracing::warn!(%error, "leadership was not handed over; trying again");
@@ -195,10 +223,12 @@ pub async fn turn_to_start(consensus: &Consensus) -> Profile {
     }
 }
 
-/// What a master whose timing is not the cluster's is to do now.
+/// Decides whether this master should wait, restart or hand over leadership now, in order to adopt
+/// the cluster's timing profile. A master without a quorum always waits.
 fn own_turn(consensus: &Consensus) -> Turn {
     let settings = consensus.tables().settings();
-    let Some(runs) = consensus.profile().filter(|_| consensus.tables().cluster().is_some()) else {
+    let Some(own_profile) = consensus.profile().filter(|_| consensus.tables().cluster().is_some())
+    else {
         return Turn::Wait;
     };
 
@@ -208,30 +238,37 @@ fn own_turn(consensus: &Consensus) -> Turn {
     }
 
     let latencies = consensus.latencies();
-    let seen = |member: &saltern_consensus::handle::RaftMember| Seen {
+    let describe = |member: &saltern_consensus::handle::RaftMember| Seen {
         id: member.id,
         votes: member.voter,
         reachable: member.reachable,
-        runs: if member.id == consensus.id() { Some(runs) } else { latencies.runs(member.id) },
+        runs: if member.id == consensus.id() {
+            Some(own_profile)
+        } else {
+            latencies.runs(member.id)
+        },
     };
 
-    let members: Vec<Seen> = status.members.iter().map(seen).collect();
-    turn(consensus.id(), runs, settings.timing, status.quorum.leader, &members)
+    let members: Vec<Seen> = status.members.iter().map(describe).collect();
+    turn(consensus.id(), own_profile, settings.timing, status.quorum.leader, &members)
 }
 
-/// The group's timing, as this master knows it.
+/// Returns the timing status for operators: the cluster's profile, the masters that run a different
+/// one, and a warning if the measured latencies do not fit it.
 pub fn status(consensus: &Consensus, master_list: &MasterList) -> TimingStatus {
     let settings = consensus.tables().settings();
     let name = |id: MasterId| saltern_wire::master::master_name(Some(master_list), id);
     let latencies = consensus.latencies();
-    let runs =
+    let profile_of =
         |id: MasterId| if id == consensus.id() { consensus.profile() } else { latencies.runs(id) };
 
-    // One that never answered does not say what it runs with.
-    let known = |id: MasterId| id == consensus.id() || latencies.to(id).is_some();
+    // Skip masters that have never responded to a probe, because their profile is unknown.
+    let has_responded = |id: MasterId| id == consensus.id() || latencies.to(id).is_some();
     let ids = master_list.masters.iter().map(|master| master.id);
-    let other =
-        ids.filter(|id| known(*id) && runs(*id) != Some(settings.timing)).map(name).collect();
+    let mismatched = ids
+        .filter(|id| has_responded(*id) && profile_of(*id) != Some(settings.timing))
+        .map(name)
+        .collect();
 
     let pairs = latencies.pairs(consensus.id());
     let voters = consensus.group().leader_state().voters;
@@ -240,14 +277,17 @@ pub fn status(consensus: &Consensus, master_list: &MasterList) -> TimingStatus {
     TimingStatus {
         profile: settings.profile,
         timing: settings.timing,
-        mismatched_masters: other,
+        mismatched_masters: mismatched,
         latency_warning: unfit,
         preferred_region: settings.preferred_region,
     }
 }
 
-/// Refuses a profile that does not fit what is measured between the masters of `master_list`, or is
-/// faster and not known to.
+/// Checks that the cluster can switch to `profile`, given the latencies between its current and
+/// future voters.
+///
+/// Fails if a link is too slow for `profile`, or if `profile` is faster than the current one and a
+/// link has not been measured enough.
 pub fn check_profile(
     consensus: &Consensus,
     master_list: &MasterList,
@@ -259,7 +299,8 @@ pub fn check_profile(
     timing::may_follow(profile, current, &pairs, &electorate(consensus, master_list), name)
 }
 
-/// The fastest profile that fits, for an operator who leaves it to measuring.
+/// Returns the fastest profile that fits the measured latencies, for the setting `auto`. Returns
+/// `None` if nothing is measured yet, or if the cluster cannot safely switch to that profile.
 pub fn measured_profile(consensus: &Consensus, master_list: &MasterList) -> Option<Profile> {
     let measured = timing::measured(
         &consensus.latencies().pairs(consensus.id()),
@@ -268,27 +309,28 @@ pub fn measured_profile(consensus: &Consensus, master_list: &MasterList) -> Opti
     check_profile(consensus, master_list, measured).is_ok().then_some(measured)
 }
 
-/// The cluster as a forecast sees it.
+/// Describes each master in `master_list` as input for a forecast. `minions` returns the number of
+/// minions attached to a master.
 pub fn members(
     consensus: &Consensus,
     master_list: &MasterList,
     minions: impl Fn(MasterId) -> u64,
 ) -> Vec<forecast::Member> {
     let status = consensus.status();
-    let held = |id: MasterId| status.members.iter().find(|member| member.id == id);
+    let raft_member = |id: MasterId| status.members.iter().find(|member| member.id == id);
     let member = |record: &saltern_wire::master::MasterRecord| forecast::Member {
         id: record.id,
         name: record.name.clone(),
         region: record.region.clone(),
         zone: record.zone.clone(),
-        votes: held(record.id).is_some_and(|member| member.voter),
-        reachable: held(record.id).is_some_and(|member| member.reachable),
+        votes: raft_member(record.id).is_some_and(|member| member.voter),
+        reachable: raft_member(record.id).is_some_and(|member| member.reachable),
         minions: minions(record.id),
     };
     master_list.masters.iter().map(member).collect()
 }
 
-/// Every known latency, by pair.
+/// Returns the measured round-trip times for every pair of masters with a known latency.
 pub fn pairs(consensus: &Consensus) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
     consensus.latencies().pairs(consensus.id())
 }

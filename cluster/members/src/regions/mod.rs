@@ -1,21 +1,24 @@
-//! Masters that are far from each other: the latencies between them, the timing that fits it, who
-//! should lead, and what the loss of some of them would mean.
+//! Support for masters that are far apart. This module chooses a timing profile (Raft's heartbeat
+//! and election timeouts) that fits the measured latencies. It also keeps the leader in a preferred
+//! region, and forecasts the effect of losing masters.
 //!
 //! ```text
-//!   probes (duties) ─▶ latency: rolling p50, p99 per link ─▶ timing: which profile fits ─▶ setting `timing` (replicated)
-//!                                      │                                                        │
-//!                                      ├─▶ forecast: quorum, leader, gap, commit                ▼
-//!                                      └─▶ preferred: a leader of the region that is to lead   turn: each master starts anew
+//!   probes ─▶ latencies: rolling p50 and p99 of each link
+//!               ├─▶ timing: the profile that fits ─▶ replicated setting `timing` ─▶ restart_order
+//!               ├─▶ forecast: quorum, leader, outage and commit latency after a loss
+//!               └─▶ preferred: moves leadership to the preferred region
 //! ```
 //!
-//! **Invariants.** Decisions are pure functions over what was measured; [`duty`] performs them.
-//! Probes carry what a master measured, so that every master knows every latency, not only its own.
-//! The timing is the same on all masters but for the while in which they start anew one after the
-//! other ([`turn`]): Raft's timing cannot be changed in a running core.
+//! The decisions are pure functions of the measurements, and [`tasks`] executes them. Each probe
+//! carries its sender's measurements, so every master knows the latency of every link.
 //!
-//! **It refuses** a profile that the measured round trips do not fit, and to hand leadership to a
-//! master that has not caught up, does not reach a majority, is short of room, or was healthy for
-//! less than the set time.
+//! Raft's timing cannot change while the Raft core runs. After a change of profile, the masters
+//! therefore restart one after another ([`restart_order`]). At all other times they use the same
+//! timing.
+//!
+//! A profile is rejected if the measured round trips do not fit it. Leadership is never handed to a
+//! master that has not caught up, cannot reach a majority, is low on disk space, or has been
+//! healthy for less than the configured time.
 
 pub mod duty;
 pub mod forecast;

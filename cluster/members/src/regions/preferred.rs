@@ -1,52 +1,60 @@
-//! When a leader hands over to the region that is to lead. Pure: what is seen and the time come in,
-//! a successor comes out.
+//! Decides when a leader should hand over to the preferred region. The module is pure: it takes
+//! observations and the time, and returns a successor.
 //!
-//! **Hysteresis.** A master of the region has to be fit without a break for the set time. A
-//! handover that did not last doubles the wait, up to [`PATIENCE_MAX`]; leadership that stayed in
-//! the region for as long makes it short again. So a master that is healthy for only half a minute
-//! at a time causes ever fewer elections.
+//! The decision has hysteresis. A master in the preferred region must be continuously healthy for
+//! the configured time. Each handover that does not last doubles the wait before the next one, up
+//! to [`HAND_OVER_BACKOFF_MAX`]. The wait is reset once leadership has stayed in the region for
+//! long enough. So a master that is healthy for only half a minute at a time causes fewer and fewer
+//! elections.
 
 use saltern_wire::MasterId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Longest wait between two handovers to a region that does not keep the leadership.
+/// The maximum wait between two handovers to a preferred region that keeps losing leadership.
 pub const PATIENCE_MAX: Duration = Duration::from_secs(3600);
 
-/// Doublings of the wait; 30 s doubled seven times are over an hour.
+/// The maximum number of times that the wait between handovers doubles. Seven doublings of 30
+/// seconds already exceed the limit of one hour.
 const DOUBLINGS_MAX: u32 = 7;
 
-/// A voter of the region that is to lead, as the leader sees it.
+/// A voter in the preferred region, assessed by the current leader as a possible successor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Voter {
-    /// Who.
+    /// The candidate's id.
     pub id: MasterId,
-    /// Whether it would lead as well as the leader does: it answers, has caught up, reaches a
-    /// majority of the voters itself, has room on its disk, runs with the cluster's timing and is
-    /// neither draining nor joining.
+    /// Whether the candidate would be as good a leader as the current one. It must be reachable, be
+    /// caught up, reach a majority of the voters, have enough disk space, run the cluster's timing
+    /// profile, and be neither draining nor joining.
     pub fit: bool,
-    /// How long its commits would take, as far as it is known: of several, the fastest goes first.
+    /// The estimated commit latency with this candidate as the leader, in microseconds, if known.
+    /// The fastest candidate is preferred.
     pub commit_us: Option<u64>,
 }
 
-/// What is remembered between two looks. Every master keeps one; only a leader acts on it.
+/// The history from which a leader decides when to hand over to the preferred region. Every master
+/// maintains one, but only the leader acts on it.
 #[derive(Debug, Clone, Default)]
 pub struct Preference {
-    /// Since when each voter is fit, monotonic.
+    /// The monotonic time since which each candidate has been continuously healthy.
     fit_since: BTreeMap<MasterId, Duration>,
-    /// The last handover.
+    /// The monotonic time of the last handover, until that handover is known to have lasted.
     handed_over: Option<Duration>,
-    /// How often one did not last.
+    /// The number of consecutive handovers that did not last.
     failed: u32,
 }
 
 impl Preference {
-    /// A leader outside of the region takes a look at `now`: `voters` are those of the region.
-    /// Gives the voter that is to lead, if its time has come.
+    /// Records the health of the `voters` in the preferred region at `now`, as observed by a leader
+    /// outside that region.
+    ///
+    /// Returns the fastest voter that has been healthy for `healthy_time`, and assumes that the
+    /// caller hands over to it. Returns `None` if there is none, or if the last handover was too
+    /// recent.
     pub fn handle_look(
         &mut self,
         voters: &[Voter],
-        stable: Duration,
+        healthy_time: Duration,
         now: Duration,
     ) -> Option<MasterId> {
         self.fit_since.retain(|id, _| voters.iter().any(|voter| voter.id == *id && voter.fit));
@@ -54,32 +62,37 @@ impl Preference {
             self.fit_since.entry(voter.id).or_insert(now);
         }
 
-        let wait =
-            (stable * 2u32.pow(self.failed.min(DOUBLINGS_MAX))).min(PATIENCE_MAX.max(stable));
+        // Back off exponentially after handovers that did not last.
+        let wait = (healthy_time * 2u32.pow(self.failed.min(DOUBLINGS_MAX)))
+            .min(PATIENCE_MAX.max(healthy_time));
         if self.handed_over.is_some_and(|at| now.saturating_sub(at) < wait) {
             return None;
         }
 
-        let lasting = |voter: &&Voter| {
-            self.fit_since.get(&voter.id).is_some_and(|since| now.saturating_sub(*since) >= stable)
+        let is_stable = |voter: &&Voter| {
+            self.fit_since
+                .get(&voter.id)
+                .is_some_and(|since| now.saturating_sub(*since) >= healthy_time)
         };
         let fastest = voters
             .iter()
-            .filter(lasting)
+            .filter(is_stable)
             .min_by_key(|voter| (voter.commit_us.unwrap_or(u64::MAX), voter.id))?;
 
-        // Leadership is here again, so the handover before this one did not last.
+        // If an earlier handover is still recorded, leadership has come back, so it did not last.
         self.failed = if self.handed_over.is_some() { self.failed.saturating_add(1) } else { 0 };
         self.handed_over = Some(now);
         Some(fastest.id)
     }
 
-    /// Another master leads, or this one may: nothing is waited for. After a while of that the last
-    /// handover has lasted.
-    pub fn handle_rest(&mut self, stable: Duration, now: Duration) {
+    /// Records that no handover is needed at `now`, because this master is not the leader or may
+    /// remain the leader. Resets the backoff once the last handover has lasted for twice the
+    /// current wait, or for the maximum wait.
+    pub fn handle_rest(&mut self, healthy_time: Duration, now: Duration) {
         self.fit_since.clear();
-        let lasted = PATIENCE_MAX.min(stable * 2u32.pow(self.failed.min(DOUBLINGS_MAX)) * 2);
-        if self.handed_over.is_some_and(|at| now.saturating_sub(at) >= lasted) {
+        let reset_after =
+            PATIENCE_MAX.min(healthy_time * 2u32.pow(self.failed.min(DOUBLINGS_MAX)) * 2);
+        if self.handed_over.is_some_and(|at| now.saturating_sub(at) >= reset_after) {
             self.handed_over = None;
             self.failed = 0;
         }
@@ -118,7 +131,7 @@ mod tests {
     fn a_break_begins_the_wait_anew() {
         let mut preference = Preference::default();
         for second in 0..300 {
-            // Well for 29 seconds, then not for one.
+            // The voter is healthy for 29 seconds, then unhealthy for one.
             let fit = second % 30 != 29;
             assert_eq!(
                 preference.handle_look(&[voter(1, fit, 1)], STABLE, at(second)),
@@ -133,7 +146,7 @@ mod tests {
         let mut preference = Preference::default();
         let mut handovers = Vec::new();
         for second in 0..20_000 {
-            // It is always well while it does not lead, and never keeps the leadership.
+            // The voter is always healthy, but loses leadership again immediately.
             if preference.handle_look(&[voter(1, true, 1)], STABLE, at(second)).is_some() {
                 handovers.push(second);
             }

@@ -1,9 +1,9 @@
-//! Which profile fits what is measured. Pure.
+//! Decides which timing profile fits the measured latencies between masters. The module is pure.
 //!
-//! An operator's choice is checked against the 99th percentile of round trips, because a heartbeat
-//! that comes too late is as good as none. What `auto` chooses follows the median: a distance is in
-//! every round trip, a busy moment only in some, and a cluster must not change its timing because a
-//! machine was busy.
+//! An operator's choice is checked against the 99th percentile of round trips, because a late
+//! heartbeat is as bad as a lost one. The `auto` profile follows the median instead. Distance
+//! affects every round trip but a load spike only some, and a cluster must not change its timing
+//! just because a machine was busy.
 
 use saltern_consensus::mesh::latency::{SAMPLES_MIN, pair};
 use saltern_wire::MasterId;
@@ -12,80 +12,85 @@ use saltern_wire::profile::{Profile, Timing};
 use saltern_wire::time::latency;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The link that decides.
+/// The slowest link between a set of masters. It determines which timing profile fits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Longest {
-    /// Between whom.
+    /// The masters at the two ends of the link.
     pub pair: (MasterId, MasterId),
-    /// What is measured of it.
+    /// The measured round-trip times of the link.
     pub round_trip: RoundTrip,
 }
 
-/// Why a profile does not fit.
+/// The reason why a timing profile cannot be used with the measured latencies.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// A link is slower than the profile bears.
+    /// A link is too slow for the requested profile, but a slower profile would fit.
     #[error(
         "p99 latency between {one} and {other} is {}, and the profile {profile} supports at most {} ms. Check the network and \
          the CPU load of both masters; if they are this far apart, set the profile {fitting}",
         latency(*p99_us, 1), profile.round_trip_us_max() / 1_000
     )]
     Profile {
-        /// What was to be.
+        /// The requested profile.
         profile: Profile,
-        /// One end of the link, by name.
+        /// The name of the master at one end of the link.
         one: String,
-        /// The other.
+        /// The name of the master at the other end of the link.
         other: String,
-        /// What is measured, in microseconds.
+        /// The link's 99th percentile round-trip time, in microseconds.
         p99_us: u64,
-        /// What would do.
+        /// The fastest profile that fits the link.
         fitting: Profile,
     },
-    /// It is not known yet whether a faster profile would fit.
+    /// The requested profile is faster than the current one, and a link has too few measurements to
+    /// show that it fits.
     #[error(
         "whether the profile {profile} fits is not known: the link between {one} and {other} was \
          not measured often enough. Both have to answer for half a minute; try again then"
     )]
     Unmeasured {
-        /// What was to be.
+        /// The requested profile.
         profile: Profile,
-        /// One end of the link, by name.
+        /// The name of the master at one end of the link.
         one: String,
-        /// The other.
+        /// The name of the master at the other end of the link.
         other: String,
     },
-    /// A link is slower than any profile bears.
+    /// A link is too slow for every profile.
     #[error(
         "p99 latency between {one} and {other} is {}; at most {} ms is supported. Check the network and the CPU load of \
          both masters",
         latency(*p99_us, 1), Profile::Geo.round_trip_us_max() / 1_000
     )]
     Every {
-        /// One end of the link, by name.
+        /// The name of the master at one end of the link.
         one: String,
-        /// The other.
+        /// The name of the master at the other end of the link.
         other: String,
-        /// What is measured, in microseconds.
+        /// The link's 99th percentile round-trip time, in microseconds.
         p99_us: u64,
     },
 }
 
-/// The slowest link between `members` by the given figure; only links that were measured often
-/// enough count.
+/// Returns the link between `members` with the highest value of `metric`. Ignores links with too
+/// few measurements, and returns `None` if none is left.
 fn longest(
     pairs: &BTreeMap<(MasterId, MasterId), RoundTrip>,
     members: &BTreeSet<MasterId>,
-    figure: fn(&RoundTrip) -> u64,
+    metric: fn(&RoundTrip) -> u64,
 ) -> Option<Longest> {
-    let ours =
+    let is_between_members =
         |(one, other): &(MasterId, MasterId)| members.contains(one) && members.contains(other);
-    let measured = pairs.iter().filter(|(pair, link)| ours(pair) && link.count >= SAMPLES_MIN);
-    let longest = measured.max_by_key(|(_, link)| figure(link))?;
-    Some(Longest { pair: *longest.0, round_trip: *longest.1 })
+    let measured =
+        pairs.iter().filter(|(pair, link)| is_between_members(pair) && link.count >= SAMPLES_MIN);
+    let slowest = measured.max_by_key(|(_, link)| metric(link))?;
+    Some(Longest { pair: *slowest.0, round_trip: *slowest.1 })
 }
 
-/// Whether `profile` bears every measured link between `members`.
+/// Checks that `profile` supports the 99th percentile latency of every measured link between
+/// `members`. `name` returns a master's name for the error.
+///
+/// Fails with `ProfileTooFast` or `NoProfileFits` if a link is too slow.
 pub fn fits(
     profile: Profile,
     pairs: &BTreeMap<(MasterId, MasterId), RoundTrip>,
@@ -108,9 +113,11 @@ pub fn fits(
     }
 }
 
-/// Whether `profile` may take the place of `current`: it fits, and if it is the faster one, every
-/// link between `members` was measured. Too slow a timing costs a longer pause; too fast a one
-/// costs elections without end.
+/// Checks that the cluster can switch from the profile `current` to `profile`.
+///
+/// Fails if a link between `members` is too slow for `profile`. A switch to a faster profile also
+/// fails, with `Unmeasured`, unless every link has been measured. Timing that is too slow only
+/// lengthens a failover, but timing that is too fast causes endless elections.
 pub fn may_follow(
     profile: Profile,
     current: Profile,
@@ -123,12 +130,12 @@ pub fn may_follow(
         return Ok(());
     }
 
-    let measured =
+    let is_measured =
         |ends: (MasterId, MasterId)| pairs.get(&ends).is_some_and(|link| link.count >= SAMPLES_MIN);
-    let latencies = members
+    let all_links = members
         .iter()
         .flat_map(|one| members.range(one..).skip(1).map(move |other| (*one, *other)));
-    match latencies.into_iter().find(|ends| !measured(*ends)) {
+    match all_links.into_iter().find(|ends| !is_measured(*ends)) {
         Some((one, other)) => {
             Err(Unfit::Unmeasured { profile, one: name(one), other: name(other) })
         }
@@ -136,8 +143,9 @@ pub fn may_follow(
     }
 }
 
-/// The fastest profile that bears the median of every measured link between `members`; the slowest
-/// there is, if even that does not. `None` while nothing is measured.
+/// Returns the fastest profile that supports the median latency of every measured link between
+/// `members`, or the slowest profile if none does. Returns `None` if no link has enough
+/// measurements.
 pub fn measured(
     pairs: &BTreeMap<(MasterId, MasterId), RoundTrip>,
     members: &BTreeSet<MasterId>,
@@ -146,13 +154,16 @@ pub fn measured(
     Some(Profile::fastest_for(round_trip.p50_us).unwrap_or(Profile::Geo))
 }
 
-/// Probes without which no master is made a voter: enough to tell a distance from a busy moment,
-/// and a third of a second.
+/// The number of probes of a link that are needed before a master can become a voter. Three are
+/// enough to tell distance from a load spike, and take a third of a second.
 const SAMPLES_TO_VOTE: u32 = 3;
 
-/// Whether `id` is near enough to the master that leads, and to every other voter that it has
-/// measured, for heartbeats of `timing`. One that is not must not vote: its votes and
-/// acknowledgements would come too late.
+/// Returns whether the master `id` is near enough to vote under `timing`. Its link to `leader` must
+/// have been measured. Each of its measured links to `voters` must have a median round trip of at
+/// most half the heartbeat interval.
+///
+/// A master that is farther away must not vote, because its votes and acknowledgements would arrive
+/// too late.
 pub fn near_enough(
     timing: Timing,
     pairs: &BTreeMap<(MasterId, MasterId), RoundTrip>,
@@ -171,10 +182,11 @@ pub fn near_enough(
 mod tests {
     use super::*;
 
-    fn link(ms: u64, p99_ms: u64) -> RoundTrip {
-        RoundTrip { p50_us: ms * 1_000, p99_us: p99_ms * 1_000, count: 100 }
+    fn link(p50_ms: u64, p99_ms: u64) -> RoundTrip {
+        RoundTrip { p50_us: p50_ms * 1_000, p99_us: p99_ms * 1_000, count: 100 }
     }
 
+    /// Builds the latency table from `(master, master, round trip)` rows.
     fn world(latencies: &[(u64, u64, RoundTrip)]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
         latencies
             .iter()

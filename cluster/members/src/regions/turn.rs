@@ -1,48 +1,54 @@
-//! When a master whose timing is not the cluster's starts anew. Pure.
+//! Decides the order in which masters restart to adopt a new timing profile. The module is pure.
 //!
-//! Raft's timing cannot be changed in a running core, so the process starts again with the new one,
-//! one master after the other: those that do not vote at any time, then the voters in the order of
-//! their ids, each while every other one answers, and the leader last, once it has handed over. A
-//! leader of a slow timing among followers of a fast one would be deposed, so on the way to a
-//! slower profile the order matters; on the way to a faster one the cluster may pay an election.
+//! Raft's timing cannot change while the Raft core runs, so each master process restarts, one at a
+//! time. Learners may restart at any time. Followers restart in the order of their ids, and only
+//! while all other voters are reachable. The leader restarts last, after it has handed over
+//! leadership.
+//!
+//! Followers with fast timing would depose a leader with slow timing, so this order matters for a
+//! switch to a slower profile. A switch to a faster profile may cost an election.
 
 use saltern_wire::MasterId;
 use saltern_wire::profile::Profile;
 
-/// One member, as the master that decides sees it.
+/// The state of one Raft member, as far as it matters for the order of restarts after a change of
+/// timing profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
-    /// Who.
+    /// The member's id.
     pub id: MasterId,
-    /// Whether it votes.
+    /// Whether the member is a voter.
     pub votes: bool,
-    /// Whether it answers.
+    /// Whether the member responded to its last probe.
     pub reachable: bool,
-    /// What it runs with; `None` for a timing of its own, or if it does not say.
+    /// The timing profile that the member currently runs. It is `None` if the member has custom
+    /// timing or has not reported a profile.
     pub runs: Option<Profile>,
 }
 
-/// What a master is to do about its timing.
+/// The action that a master should take now to adopt the cluster's timing profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Turn {
-    /// Nothing: its timing is right, or it is not its turn.
+    /// Do nothing, because the master already has the right profile or another master must restart
+    /// first.
     Wait,
-    /// Hand leadership to this master first.
+    /// Transfer leadership to the given master before restarting.
     HandOver(MasterId),
-    /// Start anew now.
+    /// Restart now.
     Start,
 }
 
-/// What `own` is to do, whose timing is `runs`, if the cluster's is `wanted` and `leader` leads a
-/// group of `members`.
+/// Decides what the master `own` should do now to get from `own_profile` to the cluster's `desired`
+/// timing profile. Learners restart at once, followers in the order of their ids, and the leader
+/// last.
 pub fn turn(
     own: MasterId,
-    runs: Profile,
-    wanted: Profile,
+    own_profile: Profile,
+    desired: Profile,
     leader: Option<MasterId>,
     members: &[Seen],
 ) -> Turn {
-    if runs == wanted {
+    if own_profile == desired {
         return Turn::Wait;
     }
 
@@ -56,71 +62,77 @@ pub fn turn(
         };
     }
 
+    // A voter restarts only while there is a leader and all other voters are up.
     let others = || voters().filter(|voter| voter.id != own);
     if leader.is_none() || others().any(|voter| !voter.reachable) {
         return Turn::Wait;
     }
 
-    let behind = |voter: &&Seen| voter.runs.is_some_and(|runs| runs != wanted);
+    // The leader waits until all followers have restarted.
+    let needs_restart = |voter: &&Seen| voter.runs.is_some_and(|profile| profile != desired);
     if leader == Some(own) {
-        if others().any(|voter| behind(&voter)) {
+        if others().any(|voter| needs_restart(&voter)) {
             return Turn::Wait;
         }
         // Prefer a successor that already runs with the new timing; a sole voter has none.
         let successor =
-            others().find(|voter| voter.runs == Some(wanted)).or_else(|| others().next());
+            others().find(|voter| voter.runs == Some(desired)).or_else(|| others().next());
         return successor.map_or(Turn::Start, |successor| Turn::HandOver(successor.id));
     }
 
-    let first = others()
-        .filter(behind)
+    // Among the followers that still need a restart, the lowest id goes first.
+    let lowest_waiting_id = others()
+        .filter(needs_restart)
         .filter(|voter| Some(voter.id) != leader)
         .map(|voter| voter.id)
         .min();
-    if first.is_none_or(|first| own < first) { Turn::Start } else { Turn::Wait }
+    if lowest_waiting_id.is_none_or(|other| own < other) { Turn::Start } else { Turn::Wait }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// `v3 lan` votes and runs lan; `l4 geo` learns; `-` in the place of the profile for one of its
-    /// own; `!` if it is silent.
+    /// Parses a comma-separated list of members. `v3 lan` is voter 3 with the profile `lan`, and
+    /// `l4 geo` is learner 4 with `geo`. The profile `-` means custom timing. A trailing `!` marks
+    /// the member as unreachable.
     fn members(text: &str) -> Vec<Seen> {
         let member = |word: &str| {
-            let (name, runs) = word.trim().split_once(' ').expect("a name and a profile");
+            let (name, profile_text) = word.trim().split_once(' ').expect("a name and a profile");
             let profile =
                 |name: &str| Profile::ALL.into_iter().find(|profile| profile.to_string() == name);
             Seen {
                 id: MasterId(name[1..].parse().expect("a number")),
                 votes: name.starts_with('v'),
-                reachable: !runs.ends_with('!'),
-                runs: profile(runs.trim_end_matches('!')),
+                reachable: !profile_text.ends_with('!'),
+                runs: profile(profile_text.trim_end_matches('!')),
             }
         };
         text.split(',').map(member).collect()
     }
 
-    fn check(own: u64, leader: u64, group: &str, expect: Turn) {
+    /// Asserts the action of the master `own` while `group` switches to the profile `geo`. A
+    /// `leader` of 0 means that there is no leader.
+    fn check(own: u64, leader: u64, group: &str, expected: Turn) {
         let members = members(group);
         let own = MasterId(own);
-        let runs = members
+        let own_profile = members
             .iter()
             .find(|member| member.id == own)
             .and_then(|member| member.runs)
             .expect("it runs");
         let leader = Some(MasterId(leader)).filter(|leader| leader.0 > 0);
         assert_eq!(
-            turn(own, runs, Profile::Geo, leader, &members),
-            expect,
+            turn(own, own_profile, Profile::Geo, leader, &members),
+            expected,
             "{own} in {group}, led by {leader:?}"
         );
     }
 
     #[test]
     fn followers_start_anew_one_after_the_other_and_the_leader_last() {
-        for (own, expect) in [(1, Turn::Wait), (2, Turn::Start), (3, Turn::Wait)] {
-            check(own, 1, "v1 lan, v2 lan, v3 lan", expect);
+        for (own, expected) in [(1, Turn::Wait), (2, Turn::Start), (3, Turn::Wait)] {
+            check(own, 1, "v1 lan, v2 lan, v3 lan", expected);
         }
 
         check(3, 1, "v1 lan, v2 geo!, v3 lan", Turn::Wait);

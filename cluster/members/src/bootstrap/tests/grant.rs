@@ -1,5 +1,5 @@
-//! Joining for real: a bootstrapped master that serves its port with TLS, a machine that brings a
-//! token, a truth that decides.
+//! End-to-end tests of joining. A bootstrapped master serves its API port with TLS, a new machine
+//! presents a join token, and the real state machine decides whether to admit it.
 
 use super::{config, names};
 use crate::bootstrap::{self, JoinError, Joined, grant, init, join, pending, token};
@@ -39,23 +39,25 @@ use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// A cluster of one master without Raft: every proposal is applied at once.
+/// A test cluster of one master. It runs no Raft and applies every proposal immediately.
 pub(super) struct FirstMaster {
     pub(super) state: Arc<Tables>,
     pub(super) credentials: Credentials,
+    /// The index of the next log entry.
     next: Mutex<u64>,
-    /// Applied just before the next master list that is proposed: another change that came first.
+    /// A command to apply just before the next proposed change of the master list. It simulates a
+    /// concurrent change that wins the race.
     overtake: Mutex<Option<Command>>,
     effects: broadcast::Sender<Arc<AppliedEntry>>,
 }
 
 impl FirstMaster {
-    /// Bootstrapped in `dir`, whose bootstrap proposal is applied.
+    /// Bootstraps a cluster in `dir` and applies its bootstrap proposal.
     pub(super) fn new(dir: &Path) -> Arc<Self> {
         Self::of(&config(dir))
     }
 
-    /// The same, with a configuration.
+    /// Bootstraps a cluster in the data directory of `config` and applies its bootstrap proposal.
     pub(super) fn of(config: &Config) -> Arc<Self> {
         let dir = &config.data_dir;
         init(
@@ -85,6 +87,7 @@ impl FirstMaster {
         Arc::new(first_master)
     }
 
+    /// Applies `proposal` to the tables as the next log entry.
     fn apply(&self, proposal: Proposal) -> Committed {
         let mut next = self.next.lock();
         let payload = Payload::Proposal(Arc::new(proposal));
@@ -99,23 +102,27 @@ impl FirstMaster {
         signed.verify(&self.credentials.ca).expect("signed by the CA").into_inner()
     }
 
-    /// The only master of a cluster has all of the CA's key.
+    /// Returns the CA's key. The only master of a cluster holds the complete key as its share.
     fn ca_key(&self) -> Share {
-        let (_, whole) = self.credentials.shares.newest().expect("the first master holds it");
-        Share::from_bytes(&whole).expect("a share")
+        let (_, key_share) = self.credentials.shares.newest().expect("the first master holds it");
+        Share::from_bytes(&key_share).expect("a share")
     }
 
     fn authority(&self) -> Authority {
         Authority::new(self.credentials.cluster, self.ca_key())
     }
 
+    /// Creates a join token that is valid for `uses` joins and points to `addresses`.
+    ///
+    /// Also asserts that a retried request returns the same token, and that the token names this
+    /// master and its CA.
     pub(super) async fn token(&self, uses: u32, addresses: Vec<Address>) -> String {
         let request = JoinTokenRequest { ttl_ms: 60_000, uses };
-        let name = RequestId::from_bytes([u8::try_from(uses).expect("few"); 16]);
-        let (view, _) = grant::create_token(self, None, &self.credentials, &request, name)
+        let request_id = RequestId::from_bytes([u8::try_from(uses).expect("few"); 16]);
+        let (view, _) = grant::create_token(self, None, &self.credentials, &request, request_id)
             .await
             .expect("a token");
-        let (again, _) = grant::create_token(self, None, &self.credentials, &request, name)
+        let (again, _) = grant::create_token(self, None, &self.credentials, &request, request_id)
             .await
             .expect("a retry");
         assert_eq!(view, again, "a retry prints the same token");
@@ -150,8 +157,8 @@ impl Replica for FirstMaster {
     fn now(&self) -> LogicalTime {
         self.state.time()
     }
-    async fn sign(&self, wanted: &Signable) -> Result<Signature, Unsigned> {
-        Ok(self.ca_key().sign_alone(&wanted.message(&self.state)?))
+    async fn sign(&self, signable: &Signable) -> Result<Signature, Unsigned> {
+        Ok(self.ca_key().sign_alone(&signable.message(&self.state)?))
     }
     async fn confirm(&self, _: Duration) -> Result<LogIndex, ProposeError> {
         Ok(self.revision())
@@ -166,36 +173,39 @@ impl Replica for FirstMaster {
             actor: None,
         };
 
-        let racing = matches!(command, Command::Master(MasterCommand::Plan { .. }));
-        let overtaking = self.overtake.lock().take_if(|_| racing);
-        if let Some(overtaking) = overtaking {
-            self.apply(proposal(None, overtaking)).applied.expect("it came first");
+        // Let the test's competing command reach the log first.
+        let changes_master_list = matches!(command, Command::Master(MasterCommand::Plan { .. }));
+        let racing_command = self.overtake.lock().take_if(|_| changes_master_list);
+        if let Some(racing_command) = racing_command {
+            self.apply(proposal(None, racing_command)).applied.expect("it came first");
         }
 
         Ok(self.apply(proposal(request, command)))
     }
 }
 
+/// The HTTP response to a join request.
 type Granted = Result<Json<Answer<JoinGrant>>, (StatusCode, Json<ApiErrorBody>)>;
 
-/// What `/v1/cluster/join` does, without the rest of a master.
+/// Handles `POST /v1/cluster/join` as the real API does, but without the rest of a master.
 async fn answer(
     State(first_master): State<Arc<FirstMaster>>,
     headers: axum::http::HeaderMap,
     Json(request): Json<JoinRequest>,
 ) -> Granted {
-    let name = headers
+    let request_id = headers
         .get(REQUEST_HEADER)
         .and_then(|text| text.to_str().ok()?.parse().ok())
         .expect("a name");
-    let refused = |error: ApiError| {
+    let to_response = |error: ApiError| {
         (StatusCode::from_u16(error.code.status()).expect("a status"), Json(ApiErrorBody { error }))
     };
-    let applicant = grant::examine_join(&*first_master, &request).await.map_err(refused)?;
+
+    let applicant = grant::examine_join(&*first_master, &request).await.map_err(to_response)?;
     let (value, revision) =
-        grant::issue(&*first_master, &first_master.credentials, &applicant, Some(name))
+        grant::issue(&*first_master, &first_master.credentials, &applicant, Some(request_id))
             .await
-            .map_err(refused)?;
+            .map_err(to_response)?;
 
     let as_of = first_master.state.time();
     Ok(Json(Answer {
@@ -207,7 +217,8 @@ async fn answer(
     }))
 }
 
-/// Serves `first_master` until the token is cancelled, and says where.
+/// Serves the join route of `first_master` over TLS until `stop` is cancelled. Returns the address
+/// that it listens on.
 pub(super) async fn serve(
     first_master: &Arc<FirstMaster>,
     tasks: &TaskTracker,
@@ -233,6 +244,7 @@ pub(super) async fn serve(
     Address::new("127.0.0.1", port)
 }
 
+/// Joins the cluster with `token` as a master called `name`, whose data directory is `home/name`.
 pub(super) async fn join_as(name: &str, home: &Path, token: &str) -> Result<Joined, JoinError> {
     let config =
         Config { id: name.into(), advertise: "127.0.0.2".into(), ..config(&home.join(name)) };
@@ -247,10 +259,11 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
     let stop = CancellationToken::new();
     let address = serve(&first_master, &tasks, &stop).await;
 
-    // The first address is dead: the second one answers.
+    // Nothing listens at the token's first address, so the join must try the second.
     let addresses = vec![Address::new("127.0.0.1", 1), address];
     let token = first_master.token(2, addresses).await;
 
+    // The new master gets the next id, the state secret and a complete data directory.
     let joined = join_as("m2", home.path(), &token).await.expect("joined");
     assert_eq!((joined.cluster, joined.master), (first_master.credentials.cluster, MasterId(2)));
     let credentials =
@@ -269,6 +282,7 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
         ]
     );
 
+    // The master list contains the new master as `Joining`.
     let master_list = first_master.master_list();
     let states: Vec<_> = master_list
         .masters
@@ -281,12 +295,14 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
     );
     assert_eq!(credentials.master_list.peek().expect("whole").version, master_list.version);
 
-    // A name that is taken is refused without using the token up, and nothing stays behind.
+    // A name that is already taken is rejected. This does not consume a use of the token and leaves
+    // no files behind.
     let other = home.path().join("other");
     let error = join_as("m1", &other, &token).await.expect_err("the name is taken");
     assert!(error.to_string().contains("m1") && error.exit_code() == 1, "{error}");
     assert!(!other.exists());
 
+    // The token allows exactly two joins.
     join_as("m3", home.path(), &token).await.expect("the second use");
     let error = join_as("m4", home.path(), &token).await.expect_err("no use is left");
     assert!(
@@ -306,8 +322,9 @@ async fn a_join_that_loses_the_race_for_the_master_list_builds_it_anew() {
     let address = serve(&first_master, &tasks, &stop).await;
     let token = first_master.token(1, vec![address]).await;
 
-    // Another change of the master list, of the next version, is applied between the joiner's two
-    // proposals: by then this join has the id and has read the master list that is now old.
+    // A join makes two proposals: one for the id, and one for the new master list. Apply a
+    // competing change of the master list between them, so that the list which the join has read is
+    // out of date.
     let mut next = first_master.master_list();
     next.version += 1;
     next.masters[0].weight = 50;
@@ -326,7 +343,8 @@ async fn a_join_that_loses_the_race_for_the_master_list_builds_it_anew() {
     stop.cancel();
 }
 
-/// A machine named `name` with the key of `identity`.
+/// Returns the description that a joining machine sends of itself, with `name` and the public key
+/// of `identity`.
 fn joiner_of(dir: &Path, name: &str, identity: &Identity) -> Joiner {
     let config = Config { id: name.into(), advertise: "127.0.0.2".into(), ..config(dir) };
     bootstrap::joiner(&config, identity, saltern_wire::level::LEVEL)
@@ -337,26 +355,26 @@ async fn a_join_changes_nothing_about_a_master_that_serves() {
     let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
     let token = token::read(&first_master.token(1, Vec::new()).await).expect("whole");
-    let own = Identity::from_seed([5; 32]);
-    let ask = async |joiner: Joiner| {
-        let request = JoinRequest::new(token.secret.clone(), joiner, &own);
+    let identity = Identity::from_seed([5; 32]);
+    let request_join = async |joiner: Joiner| {
+        let request = JoinRequest::new(token.secret.clone(), joiner, &identity);
         let applicant = grant::examine_join(&*first_master, &request).await?;
         grant::issue(&*first_master, &first_master.credentials, &applicant, None).await
     };
-    let joiner = joiner_of(home.path(), "m2", &own);
-    ask(joiner.clone()).await.expect("granted");
+    let joiner = joiner_of(home.path(), "m2", &identity);
+    request_join(joiner.clone()).await.expect("granted");
 
-    // It moved before it ever ran.
+    // While the master is still `Joining`, a repeated join may change its region and addresses.
     let moved = Joiner {
         region: "us".into(),
         endpoints: config(&home.path().join("m2")).endpoints(),
         ..joiner
     };
-    ask(moved.clone()).await.expect("granted again");
+    request_join(moved.clone()).await.expect("granted again");
     let mut next = first_master.master_list();
     assert_eq!(next.masters[1].endpoints, moved.endpoints);
 
-    // It has caught up: its own key and token change nothing any more.
+    // Once the master is `Active`, even its own key and token cannot change its entry.
     next.version += 1;
     next.masters[1].state = MasterState::Active;
 
@@ -369,8 +387,9 @@ async fn a_join_changes_nothing_about_a_master_that_serves() {
         .expect("written")
         .applied
         .expect("in place");
-    let failure = ask(joiner_of(home.path(), "m2", &own)).await.expect_err("it serves");
-    assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
+
+    let error = request_join(joiner_of(home.path(), "m2", &identity)).await.expect_err("it serves");
+    assert_eq!(error.code, ApiErrorCode::Denied, "{error}");
     assert_eq!(first_master.master_list(), next);
 }
 
@@ -380,9 +399,9 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
     let first_master = FirstMaster::new(&home.path().join("m1"));
     let token = token::read(&first_master.token(1, Vec::new()).await).expect("whole");
 
-    let own = Identity::from_seed([5; 32]);
-    let joiner = joiner_of(home.path(), "m2", &own);
-    let ask = async |joiner: &Joiner, identity: &Identity, secret: &JoinSecret, name| {
+    let own_identity = Identity::from_seed([5; 32]);
+    let joiner = joiner_of(home.path(), "m2", &own_identity);
+    let request_join = async |joiner: &Joiner, identity: &Identity, secret: &JoinSecret, name| {
         let request = JoinRequest::new(secret.clone(), joiner.clone(), identity);
         let applicant = grant::examine_join(&*first_master, &request).await?;
         grant::issue(
@@ -394,11 +413,15 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
         .await
     };
 
-    let (first, _) = ask(&joiner, &own, &token.secret, 11).await.expect("granted");
-    let (again, _) = ask(&joiner, &own, &token.secret, 12).await.expect("granted again");
+    // Two requests with the same key get the same id and the same master list.
+    let (first, _) =
+        request_join(&joiner, &own_identity, &token.secret, 11).await.expect("granted");
+    let (again, _) =
+        request_join(&joiner, &own_identity, &token.secret, 12).await.expect("granted again");
     assert_eq!((first.master, &first.master_list), (again.master, &again.master_list));
 
-    for (change, words) in [
+    // Invalid names, regions and addresses are rejected.
+    for (invalid_joiner, expected_message) in [
         (Joiner { name: "No Name".into(), ..joiner.clone() }, "is not a name"),
         (Joiner { region: String::new(), ..joiner.clone() }, "is not a name"),
         (
@@ -421,16 +444,18 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
             "ends in .saltern, which masters call each other by",
         ),
     ] {
-        let failure = ask(&change, &own, &token.secret, 13).await.expect_err(words);
+        let error = request_join(&invalid_joiner, &own_identity, &token.secret, 13)
+            .await
+            .expect_err(expected_message);
         assert!(
-            failure.code == ApiErrorCode::Invalid && failure.message.contains(words),
-            "{failure}"
+            error.code == ApiErrorCode::Invalid && error.message.contains(expected_message),
+            "{error}"
         );
     }
 
-    // What strangers try is refused before it becomes an entry: a guessed token, and the public key
-    // of a master without its secret half, also by a joiner that has a good token. The holder of
-    // the key needs the token that it came with.
+    // Unauthorised requests are rejected before they reach the log. The cases are: a guessed token;
+    // a master's public key without its private key, with a guessed and with a valid token; and the
+    // right private key without the token that it joined with.
     let before = *first_master.next.lock();
 
     let stranger = Identity::from_seed([6; 32]);
@@ -439,20 +464,27 @@ async fn asking_again_with_the_same_key_gives_the_same_id() {
         (&joiner_of(home.path(), "m9", &stranger), &stranger, &guess),
         (&joiner, &stranger, &guess),
         (&joiner, &stranger, &token.secret),
-        (&joiner, &own, &guess),
+        (&joiner, &own_identity, &guess),
     ] {
-        let failure = ask(joiner, identity, secret, 14).await.expect_err("a stranger");
-        assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
+        let error = request_join(joiner, identity, secret, 14).await.expect_err("a stranger");
+        assert_eq!(error.code, ApiErrorCode::Denied, "{error}");
     }
 
     assert_eq!(*first_master.next.lock(), before, "the log did not grow");
+
+    // A token needs a lifetime within the limit and at least one use.
     for (ttl_ms, uses) in [(0, 1), (grant::TOKEN_TTL_MS_MAX + 1, 1), (1, 0)] {
-        let wanted = JoinTokenRequest { ttl_ms, uses };
+        let token_request = JoinTokenRequest { ttl_ms, uses };
         let name = RequestId::from_bytes([9; 16]);
-        let failure =
-            grant::create_token(&*first_master, None, &first_master.credentials, &wanted, name)
-                .await
-                .expect_err("no such token");
-        assert_eq!(failure.code, ApiErrorCode::Invalid, "{failure}");
+        let error = grant::create_token(
+            &*first_master,
+            None,
+            &first_master.credentials,
+            &token_request,
+            name,
+        )
+        .await
+        .expect_err("no such token");
+        assert_eq!(error.code, ApiErrorCode::Invalid, "{error}");
     }
 }

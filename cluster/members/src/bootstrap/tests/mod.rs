@@ -1,5 +1,5 @@
-//! A cluster is bootstrapped once in a directory, joined by machines that hold a token, and neither
-//! leaves anything behind when it fails.
+//! Tests of bootstrapping and joining. A cluster is bootstrapped once, in one data directory. Other
+//! machines join it with a token. Neither step leaves any files behind when it fails.
 
 use super::*;
 use saltern_config::{Config, MasterKeys};
@@ -18,6 +18,7 @@ use std::os::unix::fs::PermissionsExt;
 mod grant;
 mod rejoin;
 
+/// Returns the configuration of a master named `m1` that accepts all minion keys automatically.
 fn config(data_dir: &Path) -> Config {
     let keys = MasterKeys {
         data_dir: Some(data_dir.into()),
@@ -27,6 +28,7 @@ fn config(data_dir: &Path) -> Config {
     Config::from_keys(keys, "m1").expect("a configuration")
 }
 
+/// Bootstraps a new cluster of one master in `data_dir`.
 fn bootstrap_in(data_dir: &Path) -> Result<Bootstrapped, BootstrapError> {
     init(
         &config(data_dir),
@@ -37,6 +39,7 @@ fn bootstrap_in(data_dir: &Path) -> Result<Bootstrapped, BootstrapError> {
     )
 }
 
+/// Returns the sorted names of the entries in `dir`.
 fn names(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir).expect("a directory");
     let mut names: Vec<String> = entries
@@ -51,10 +54,14 @@ fn init_makes_a_directory_that_run_can_start_from() {
     let home = tempfile::tempdir().expect("a directory");
     let dir = home.path().join("master");
     let bootstrapped = bootstrap_in(&dir).expect("bootstrapped");
+
+    // The credentials match what `init` reported.
     let credentials = Credentials::load(&SystemDisk, &dir).expect("loaded");
     assert_eq!((credentials.cluster, credentials.master), (bootstrapped.cluster, MasterId(1)));
     assert_eq!(credentials.ca_fingerprint(), bootstrapped.ca_fingerprint);
     assert!(bootstrapped.to_string().contains(&bootstrapped.ca_fingerprint.to_string()));
+
+    // Only the owner can read the files and the directory.
     for name in names(&dir) {
         let mode = std::fs::metadata(dir.join(&name)).expect("metadata").permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{name}");
@@ -64,6 +71,7 @@ fn init_makes_a_directory_that_run_can_start_from() {
     let token = api_token(&SystemDisk, &dir.join("api.token")).expect("read").expect("there");
     assert_eq!(token.len(), 64);
 
+    // The proposal that waits for the first start bootstraps the cluster.
     let proposal = pending(&SystemDisk, &dir).expect("read").expect("pending");
     let Command::Master(MasterCommand::Bootstrap {
         ca, secret_check, master_list, settings, ..
@@ -73,6 +81,8 @@ fn init_makes_a_directory_that_run_can_start_from() {
     };
 
     assert!(settings.auto_accept, "the configuration seeds the settings");
+
+    // The proposal and the credentials agree on the state secret and on the CA's key.
     let authority = saltern_store::view::CertificateAuthority {
         public_key: ca,
         secret_check,
@@ -80,15 +90,17 @@ fn init_makes_a_directory_that_run_can_start_from() {
     };
     assert_eq!(credentials.ring.in_force(&authority), Some(credentials.state_secret.clone()));
 
-    let (_, whole) =
+    let (_, key_share) =
         credentials.shares.newest().expect("the first master holds all of the CA's key");
-    assert_eq!(Share::from_bytes(&whole).expect("a share").public_key(), ca);
+    assert_eq!(Share::from_bytes(&key_share).expect("a share").public_key(), ca);
 
+    // The master list is signed by the CA and contains only this master.
     let master_list = master_list.verify(&ca).expect("signed");
     let states: Vec<_> =
         master_list.masters.iter().map(|master| (master.id, master.state)).collect();
     assert_eq!(states, [(MasterId(1), MasterState::Active)]);
 
+    // Settling removes the pending proposal.
     settle(&SystemDisk, &dir).expect("settled");
     assert_eq!(pending(&SystemDisk, &dir).expect("read"), None);
 }
@@ -133,7 +145,7 @@ fn a_directory_that_cannot_be_made_leaves_no_trace() {
     assert!(error.lines().count() == 1 && error.contains("file"), "{error}");
     assert_eq!(names(home.path()), ["file"]);
 
-    // A token file that cannot be written: the directory that init made goes with it.
+    // If the API token file cannot be written, `init` removes the data directory that it created.
     let dir = home.path().join("master");
     let mut config = config(&dir);
     config.api_token_file = home.path().join("file/token");
@@ -151,6 +163,7 @@ fn a_directory_that_cannot_be_made_leaves_no_trace() {
     assert_eq!(names(home.path()), ["file"]);
 }
 
+/// Returns a sample join token that belongs to no real cluster.
 fn token() -> JoinToken {
     JoinToken {
         addresses: vec![Address::new("m1.example.org", 4511), Address::new("::1", 4511)],
@@ -182,10 +195,11 @@ fn a_damaged_token_is_named_before_any_master_is_asked() {
         assert_eq!(token::read(&text[..cut]), Err(TokenError::Damaged), "cut at {cut}");
     }
 
+    // Changing any single character is detected.
     for at in 0..text.len() {
         let other = if text.as_bytes()[at] == b'A' { "B" } else { "A" };
-        let bent = format!("{}{other}{}", &text[..at], &text[at + 1..]);
-        assert!(token::read(&bent).is_err(), "letter {at}");
+        let altered = format!("{}{other}{}", &text[..at], &text[at + 1..]);
+        assert!(token::read(&altered).is_err(), "letter {at}");
     }
 }
 
@@ -202,11 +216,14 @@ fn a_retry_prints_the_same_token_and_another_request_another() {
 async fn a_join_that_reaches_no_master_leaves_no_trace() {
     let home = tempfile::tempdir().expect("a directory");
     let dir = home.path().join("master");
+
+    // Find a port on which nothing listens.
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
     drop(listener);
     let text =
         token::write(&JoinToken { addresses: vec![Address::new("127.0.0.1", port)], ..token() });
+
     let error = join(&config(&dir), &text, &SystemDisk, &SystemEntropy)
         .await
         .expect_err("no master listens");
@@ -222,6 +239,7 @@ async fn a_join_that_reaches_no_master_leaves_no_trace() {
 
 #[tokio::test]
 async fn a_join_believes_no_master_under_another_ca() {
+    // Serve TLS with the certificate of an unrelated cluster.
     let home = tempfile::tempdir().expect("a directory");
     bootstrap_in(&home.path().join("stranger")).expect("bootstrapped");
     let stranger = Credentials::load(&SystemDisk, &home.path().join("stranger")).expect("loaded");
@@ -234,11 +252,14 @@ async fn a_join_believes_no_master_under_another_ca() {
         let (stream, _) = listener.accept().await.expect("a connection");
         acceptor.accept(stream).await.map(drop)
     };
+
+    // Join at that address, with a token that pins a different CA.
     let text =
         token::write(&JoinToken { addresses: vec![Address::new("127.0.0.1", port)], ..token() });
     let dir = home.path().join("joiner");
     let config = config(&dir);
     let (served, joined) = tokio::join!(serve, join(&config, &text, &SystemDisk, &SystemEntropy));
+
     let error = joined.expect_err("another CA").to_string();
     assert!(error.contains("UnknownIssuer"), "{error}");
     assert!(served.is_err(), "the stranger heard nothing of the token");

@@ -1,5 +1,5 @@
-//! Rejoining for real: a quarantined directory, a master that answers on the mesh with mutual TLS,
-//! a truth that decides.
+//! End-to-end tests of rejoining. A master with a quarantined data directory contacts a peer on the
+//! mesh with mutual TLS, and the real state machine decides whether to give it a new id.
 
 use super::config;
 use super::grant::{FirstMaster, join_as, serve as serve_api};
@@ -22,12 +22,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Stages that this process has set up.
+/// The number of test clusters that this process has created. It gives each one its own address.
 static STAGES: AtomicUsize = AtomicUsize::new(0);
 
-/// Answers wishes to rejoin as a master does; the first `lost` answers do not arrive.
+/// A mesh service that handles rejoin requests as a real master does, but can lose responses.
 struct Peer {
     first_master: Arc<FirstMaster>,
+    /// The number of upcoming responses to replace with a failure, after handling their requests.
     lost: AtomicUsize,
 }
 
@@ -57,8 +58,8 @@ impl MeshService for Peer {
             Err(refusal) => Err(refusal),
         };
 
-        let lost = |left: usize| left.checked_sub(1);
-        if self.lost.fetch_update(Ordering::SeqCst, Ordering::SeqCst, lost).is_ok() {
+        let decrement = |left: usize| left.checked_sub(1);
+        if self.lost.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement).is_ok() {
             return Response::Failed("the answer was lost".into());
         }
         Response::Rejoined(granted.map(|(grant, _)| Granted(Box::new(grant))))
@@ -70,7 +71,8 @@ impl MeshService for Peer {
     fn note_refused(&self, _: MasterId, _: Unfit) {}
 }
 
-/// A cluster of a first master that answers on its mesh port and a second master that does not run.
+/// A test cluster of two masters. `m1` can serve its mesh port. `m2` has joined but never runs, and
+/// is the master that rejoins.
 struct Stage {
     home: tempfile::TempDir,
     peer: Arc<Peer>,
@@ -78,27 +80,34 @@ struct Stage {
 }
 
 impl Stage {
-    async fn new(lost: usize) -> Self {
+    /// Creates the cluster. `m1` will lose its first `lost_responses` responses to rejoin requests.
+    async fn new(lost_responses: usize) -> Self {
         let home = tempfile::tempdir().expect("a directory");
 
-        // An address of its own for every stage of this process and of others.
+        // Use a loopback address that no other test cluster has, in this process or in another.
         let [_, _, high, low] = std::process::id().to_be_bytes();
-        let stage = u8::try_from(STAGES.fetch_add(1, Ordering::SeqCst)).expect("few");
-        let interface = std::net::IpAddr::from([127, 0x40 | high, low, 100 + stage]);
+        let cluster_number = u8::try_from(STAGES.fetch_add(1, Ordering::SeqCst)).expect("few");
+        let interface = std::net::IpAddr::from([127, 0x40 | high, low, 100 + cluster_number]);
         let config = config(&home.path().join("m1"));
         let mesh_advertise = Address::new(interface.to_string(), config.mesh_port);
         let first_master =
             Config { interface, advertise: interface.to_string(), mesh_advertise, ..config };
         let first_master = FirstMaster::of(&first_master);
+
+        // Let the second master join through the first master's API.
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
         let api = serve_api(&first_master, &tasks, &stop).await;
         let token = first_master.token(1, vec![api]).await;
         join_as("m2", home.path(), &token).await.expect("joined");
-        Self { home, peer: Arc::new(Peer { first_master, lost: AtomicUsize::new(lost) }), stop }
+        Self {
+            home,
+            peer: Arc::new(Peer { first_master, lost: AtomicUsize::new(lost_responses) }),
+            stop,
+        }
     }
 
-    /// From now on the first master answers.
+    /// Makes the first master start serving its mesh port.
     async fn listen(&self) {
         let credentials = &self.peer.first_master.credentials;
         let transport = TlsMesh::of(credentials).expect("TLS");
@@ -109,37 +118,43 @@ impl Stage {
             .expect("a free port");
     }
 
+    /// Returns the data directory of `m2`.
     fn dir(&self) -> PathBuf {
         self.home.path().join("m2")
     }
 
-    /// Notes a doubt, in a directory with something in it.
-    fn quarantine(&self, micros: u64) {
+    /// Fills the data directory of `m2` with dummy data and marks it as quarantined, with a
+    /// timestamp `offset_micros` microseconds from now.
+    fn quarantine(&self, offset_micros: u64) {
         for name in ["log", "state", "snapshots"] {
             std::fs::create_dir_all(self.dir().join(name)).expect("made");
             std::fs::write(self.dir().join(name).join("rows"), "doubtful").expect("written");
         }
 
         std::fs::write(self.dir().join("mark"), "doubtful").expect("written");
-        let since = LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros() + micros);
+        let since =
+            LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros() + offset_micros);
         let master = MasterId(2);
         let name = "m2".into();
         let cause = "log entry 7 is corrupt".into();
         Quarantine { master, name, cause, since }.write(&SystemDisk, &self.dir()).expect("written");
     }
 
+    /// Makes `m2` rejoin, doing its file operations through `disk`.
     async fn rejoin_on(&self, disk: &dyn Disk) -> Result<Rejoined, RejoinError> {
         let config =
             Config { id: "m2".into(), advertise: "127.0.0.2".into(), ..config(&self.dir()) };
         rejoin(&config, false, disk, &SystemEntropy, &SystemClock::new()).await
     }
 
+    /// Returns the id and name of each master in the master list.
     fn ids(&self) -> Vec<(u64, String)> {
         let master_list = self.peer.first_master.master_list();
         master_list.masters.iter().map(|master| (master.id.0, master.name.clone())).collect()
     }
 
-    /// The directory is whole, belongs to `master`, and holds nothing of what was doubted.
+    /// Asserts that `m2` has rejoined under the id `master`: its data directory is complete, its
+    /// suspect data has been moved aside, and the master list has the new id.
     fn require_fresh(&self, rejoined: &Rejoined, master: u64) {
         assert_eq!(rejoined.master, MasterId(master));
         let credentials = Credentials::load(&SystemDisk, &self.dir()).expect("a whole directory");
@@ -156,29 +171,31 @@ impl Stage {
 
 #[tokio::test]
 async fn a_quarantined_master_comes_back_under_a_fresh_id_and_keeps_what_was_doubted() {
-    let stage = Stage::new(1).await;
-    let refused = stage.rejoin_on(&SystemDisk).await.expect_err("it is not quarantined");
+    let cluster = Stage::new(1).await;
+    let refused = cluster.rejoin_on(&SystemDisk).await.expect_err("it is not quarantined");
     assert!(refused.exit_code() == 64 && refused.to_string().contains("--force"), "{refused}");
-    stage.quarantine(0);
+    cluster.quarantine(0);
 
-    let unreached = stage.rejoin_on(&SystemDisk).await.expect_err("no master listens");
+    // While no peer is reachable, the rejoin fails and moves nothing.
+    let unreached = cluster.rejoin_on(&SystemDisk).await.expect_err("no master listens");
     assert!(unreached.exit_code() == 69 && unreached.to_string().contains("m1"), "{unreached}");
     assert!(
-        stage.dir().join("log").exists() && stage.dir().join(QUARANTINE_FILE).exists(),
+        cluster.dir().join("log").exists() && cluster.dir().join(QUARANTINE_FILE).exists(),
         "nothing is moved"
     );
 
-    // The first answer is lost after the truth has given the id and the master list names it: the
-    // old certificate is heard out once more, and the same key finds the same id.
-    stage.listen().await;
-    let lost = stage.rejoin_on(&SystemDisk).await.expect_err("the answer was lost");
+    // The first response is lost after the cluster has assigned the new id and updated the master
+    // list.
+    cluster.listen().await;
+    let lost = cluster.rejoin_on(&SystemDisk).await.expect_err("the answer was lost");
     assert_eq!(lost.exit_code(), 69, "{lost}");
-    assert_eq!(stage.ids(), [(1, "m1".into()), (3, "m2".into())]);
+    assert_eq!(cluster.ids(), [(1, "m1".into()), (3, "m2".into())]);
 
-    let rejoined = stage.rejoin_on(&SystemDisk).await.expect("rejoined");
-    stage.require_fresh(&rejoined, 3);
+    // On the retry, the peer still accepts the old certificate, and the same key gets the same id.
+    let rejoined = cluster.rejoin_on(&SystemDisk).await.expect("rejoined");
+    cluster.require_fresh(&rejoined, 3);
     assert!(rejoined.to_string().contains("log entry 7 is corrupt"), "{rejoined}");
-    stage.stop.cancel();
+    cluster.stop.cancel();
 }
 
 #[tokio::test]
@@ -195,13 +212,14 @@ async fn a_master_that_is_alone_is_told_to_restore_a_backup() {
 
 #[tokio::test]
 async fn the_old_key_of_a_replaced_master_brings_nothing_with_what_is_public_of_its_successor() {
-    let stage = Stage::new(0).await;
-    stage.quarantine(0);
-    stage.listen().await;
-    let old = Credentials::load(&SystemDisk, &stage.dir()).expect("a whole directory");
-    stage.rejoin_on(&SystemDisk).await.expect("rejoined");
+    let cluster = Stage::new(0).await;
+    cluster.quarantine(0);
+    cluster.listen().await;
+    let old = Credentials::load(&SystemDisk, &cluster.dir()).expect("a whole directory");
+    cluster.rejoin_on(&SystemDisk).await.expect("rejoined");
 
-    let first_master = &*stage.peer.first_master;
+    // Claim the successor's name and public key, but sign the request with the old key.
+    let first_master = &*cluster.peer.first_master;
     let successor = first_master.master_list().master(MasterId(3)).cloned().expect("it came back");
     let joiner = Joiner {
         name: successor.name,
@@ -218,16 +236,18 @@ async fn the_old_key_of_a_replaced_master_brings_nothing_with_what_is_public_of_
     };
 
     assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
-    stage.stop.cancel();
+    cluster.stop.cancel();
 }
 
-/// A disk that takes so many writes and no more, as a process that is killed there would have made.
+/// A disk that allows a given number of writes and fails all later ones. It leaves the files as a
+/// process would that is killed at that point.
 struct Ending(AtomicUsize);
 
 impl Ending {
+    /// Counts one write to `path`. Fails with `StorageFull` if no writes are left.
     fn take(&self, path: &Path) -> IoResult<()> {
-        let take = |left: usize| left.checked_sub(1);
-        let taken = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take);
+        let decrement = |left: usize| left.checked_sub(1);
+        let taken = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
         taken
             .map(drop)
             .map_err(|_| Error::new(ErrorKind::StorageFull, format!("{}: no room", path.display())))
@@ -246,7 +266,7 @@ impl Disk for Ending {
         SystemDisk.append(path, bytes)
     }
     fn remove(&self, path: &Path) -> IoResult<()> {
-        // A killed process does not tidy up.
+        // Removals count as writes, because a killed process cannot clean up.
         self.take(path)?;
         SystemDisk.remove(path)
     }
@@ -261,32 +281,36 @@ impl Disk for Ending {
 
 #[tokio::test]
 async fn a_rejoin_that_ends_anywhere_goes_on_when_it_is_asked_again_and_takes_one_id() {
-    let stage = Stage::new(0).await;
-    stage.listen().await;
+    let cluster = Stage::new(0).await;
+    cluster.listen().await;
 
+    // Allow one more write in each round, until the rejoin completes at the first attempt. Each
+    // round must use exactly one new master id.
     let mut master = 2;
     for writes in 0.. {
-        // A time of its own, a second apart: the directory aside is named after it.
-        stage.quarantine(writes * 1_000_000);
-        let ended =
-            stage.rejoin_on(&Ending(AtomicUsize::new(usize::try_from(writes).expect("few")))).await;
+        // The directory for the suspect data is named after the quarantine's time, so the rounds
+        // are one second apart.
+        cluster.quarantine(writes * 1_000_000);
+        let result = cluster
+            .rejoin_on(&Ending(AtomicUsize::new(usize::try_from(writes).expect("few"))))
+            .await;
         master += 1;
 
-        match ended {
+        match result {
             Ok(rejoined) => {
-                stage.require_fresh(&rejoined, master);
+                cluster.require_fresh(&rejoined, master);
                 assert!(writes > 10, "{writes} writes are too few for all of it");
                 break;
             }
             Err(_) => {
                 let rejoined =
-                    stage.rejoin_on(&SystemDisk).await.expect("the second time there is room");
-                stage.require_fresh(&rejoined, master);
+                    cluster.rejoin_on(&SystemDisk).await.expect("the second time there is room");
+                cluster.require_fresh(&rejoined, master);
             }
         }
 
         assert!(writes < 40, "it never gets to its end");
     }
 
-    stage.stop.cancel();
+    cluster.stop.cancel();
 }

@@ -1,8 +1,8 @@
 //! Wraps the mesh for drills: messages wait on a cut link, arrive late on a slow one, and otherwise
 //! pass at once.
 //!
-//! Dialling needs both directions, as a TCP handshake does. A held message keeps its place: none
-//! overtakes it, and none is lost as long as its connection lives.
+//! Dialling needs both directions of a link, as a TCP handshake does. Messages stay in order: no
+//! message overtakes one that is held back. No message is lost as long as its connection lives.
 
 use super::Drill;
 use bytes::Bytes;
@@ -13,18 +13,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Messages that are on a slow link at one time: a second of a busy append stream. Further ones
-/// wait at its beginning.
+/// The maximum number of messages in flight on a link that a drill has slowed down. This is about
+/// one second of a busy append stream. Beyond it, the sender blocks.
 const IN_FLIGHT_MAX: usize = 4096;
 
-/// A transport to other masters that drills may cut.
+/// A transport to other masters whose links a drill can cut or slow down.
 pub struct GuardedMesh {
     inner: Arc<dyn MeshTransport>,
     drill: Drill,
 }
 
 impl GuardedMesh {
-    /// Guards `inner`.
+    /// Wraps `inner` so that the link faults of `drill` apply to all of its connections.
     pub fn new(inner: Arc<dyn MeshTransport>, drill: Drill) -> Self {
         Self { inner, drill }
     }
@@ -33,15 +33,12 @@ impl GuardedMesh {
 #[async_trait::async_trait]
 impl MeshTransport for GuardedMesh {
     async fn dial(&self, master: MasterId, address: &Address) -> Result<Link, TransportError> {
-        let held = |suffering: &super::Suffering| {
-            suffering
-                .links
-                .get(&master)
-                .is_some_and(|link_faults| link_faults.holds_in || link_faults.holds_out)
+        let is_cut = |effects: &super::Suffering| {
+            effects.links.get(&master).is_some_and(|fault| fault.holds_in || fault.holds_out)
         };
 
-        // The caller has a deadline of its own.
-        self.drill.pass(held).await;
+        // This wait needs no timeout, because the caller has its own deadline.
+        self.drill.pass(is_cut).await;
         let link = self.inner.dial(master, address).await?;
         Ok(guard(link, master, &self.drill))
     }
@@ -65,6 +62,7 @@ impl MeshListener for GuardedListener {
     }
 }
 
+/// Wraps a link to the master `peer`, so that the faults of `drill` apply to it in both directions.
 fn guard(link: Link, peer: MasterId, drill: &Drill) -> Link {
     let Link { sender, receiver, peer: address } = link;
     let receiver = Receiver { inner: receiver, held: None, peer, drill: drill.clone() };
@@ -78,9 +76,12 @@ fn guard(link: Link, peer: MasterId, drill: &Drill) -> Link {
     Link { sender: Box::new(sender), receiver: Box::new(receiver), peer: address }
 }
 
+/// The receiving half of a mesh link. It holds messages back while a drill cuts the incoming
+/// direction.
 struct Receiver {
     inner: Box<dyn LinkReceiver>,
-    /// A message that came and may not be heard yet: cancelling a `recv` loses nothing.
+    /// A message that has arrived but is not delivered yet. It is stored here so that cancelling
+    /// `recv` does not lose it.
     held: Option<Bytes>,
     peer: MasterId,
     drill: Drill,
@@ -95,9 +96,7 @@ impl LinkReceiver for Receiver {
 
         let peer = self.peer;
         self.drill
-            .pass(|suffering| {
-                suffering.links.get(&peer).is_some_and(|link_faults| link_faults.holds_in)
-            })
+            .pass(|effects| effects.links.get(&peer).is_some_and(|fault| fault.holds_in))
             .await;
         match self.held.take() {
             Some(message) => Ok(message),
@@ -106,19 +105,22 @@ impl LinkReceiver for Receiver {
     }
 }
 
-/// A message and when it is due at the other end, monotonic.
+/// A message on a slow link, preceded by the monotonic time at which to send it.
 type Due = (Duration, Bytes);
 
-/// How messages go.
+/// The way in which a mesh link that is subject to drills sends its messages.
 enum Forwarding {
-    /// At once.
+    /// Messages are sent immediately. The link has never been slowed down.
     Short(Box<dyn LinkSender>),
-    /// By a task that sends each when it is due. It ends with its link.
+    /// Messages are queued for a task that sends each one when it is due. The task ends with the
+    /// link.
     Long(mpsc::Sender<Due>),
-    /// Nowhere: the link broke.
+    /// Sending fails because the link is broken.
     Over,
 }
 
+/// The sending half of a mesh link. It blocks while a drill cuts the outgoing direction, and delays
+/// messages while a drill slows the link down.
 struct Sender {
     link_faults: Forwarding,
     peer: MasterId,
@@ -131,22 +133,22 @@ impl LinkSender for Sender {
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
         let peer = self.peer;
         self.drill
-            .pass(|suffering| {
-                suffering.links.get(&peer).is_some_and(|link_faults| link_faults.holds_out)
-            })
+            .pass(|effects| effects.links.get(&peer).is_some_and(|fault| fault.holds_out))
             .await;
 
+        // The first time that the link is slowed down, move the inner sender into a task that
+        // delays the messages.
         let delay = self.drill.delay_to(peer);
         if delay > Duration::ZERO
             && let Forwarding::Short(_) = self.link_faults
             && let Forwarding::Short(inner) =
                 std::mem::replace(&mut self.link_faults, Forwarding::Over)
         {
-            let (link_faults, due) = mpsc::channel(IN_FLIGHT_MAX);
-            // It ends once this sender is dropped and what is in flight has arrived, or the link
-            // breaks.
-            tokio::spawn(carry(inner, due, self.drill.clone()));
-            self.link_faults = Forwarding::Long(link_faults);
+            let (queue, delayed) = mpsc::channel(IN_FLIGHT_MAX);
+            // The task ends when the link breaks, or when this sender has been dropped and all
+            // queued messages are sent.
+            tokio::spawn(carry(inner, delayed, self.drill.clone()));
+            self.link_faults = Forwarding::Long(queue);
         }
 
         let closed = |peer: &str| TransportError::Closed {
@@ -156,8 +158,8 @@ impl LinkSender for Sender {
 
         match &mut self.link_faults {
             Forwarding::Short(inner) => inner.send(message).await,
-            // A link that was slow once stays in order: later messages go behind the earlier ones.
-            Forwarding::Long(link_faults) => link_faults
+            // Keep using the queue after the fault has ended, so that messages stay in order.
+            Forwarding::Long(queue) => queue
                 .send((self.drill.now() + delay, message))
                 .await
                 .map_err(|_| closed(&self.address)),
@@ -166,8 +168,10 @@ impl LinkSender for Sender {
     }
 }
 
-async fn carry(mut inner: Box<dyn LinkSender>, mut link_faults: mpsc::Receiver<Due>, drill: Drill) {
-    while let Some((due, message)) = link_faults.recv().await {
+/// Sends each message from `queue` on `inner` when it is due. Returns when the queue closes or a
+/// send fails.
+async fn carry(mut inner: Box<dyn LinkSender>, mut queue: mpsc::Receiver<Due>, drill: Drill) {
+    while let Some((due, message)) = queue.recv().await {
         tokio::time::sleep(due.saturating_sub(drill.now())).await;
         if inner.send(message).await.is_err() {
             return;

@@ -1,4 +1,4 @@
-//! Links that are cut, one-way, slow, and whole again.
+//! Tests of mesh links that a drill cuts in one direction, slows down and heals.
 
 use super::super::Drill;
 use super::guard;
@@ -12,7 +12,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 const PEER: MasterId = MasterId(2);
+/// The time after which a test gives up on a message that should arrive.
 const SOON: Duration = Duration::from_secs(30);
+/// The time for which a test checks that a blocked message does not arrive.
 const MEANWHILE: Duration = Duration::from_millis(150);
 
 struct LeaderContact(mpsc::Receiver<Bytes>);
@@ -36,21 +38,25 @@ impl LinkSender for Mouth {
     }
 }
 
-/// A guarded link, what arrives of what is said on it, and what to let it hear with.
+/// Starts a drill and creates an in-memory link to `PEER` that is subject to its faults.
+///
+/// Returns the drill, the link, and the peer's two ends: a receiver for the messages sent on the
+/// link, and a sender for messages to the link.
 fn link_faults() -> (Drill, Link, mpsc::Receiver<Bytes>, mpsc::Sender<Bytes>) {
     let drill = Drill::new(Arc::new(SystemClock::new()));
-    let (out, arrives) = mpsc::channel(64);
-    let (tells, hear) = mpsc::channel(64);
+    let (outgoing, peer_receiver) = mpsc::channel(64);
+    let (peer_sender, incoming) = mpsc::channel(64);
     let link = Link {
-        sender: Box::new(Mouth(out)),
-        receiver: Box::new(LeaderContact(hear)),
+        sender: Box::new(Mouth(outgoing)),
+        receiver: Box::new(LeaderContact(incoming)),
         peer: "m2".into(),
     };
     let link = guard(link, PEER, &drill);
     drill.with(|active_faults, now| active_faults.begin("d", "t", 60_000, now)).expect("free");
-    (drill, link, arrives, tells)
+    (drill, link, peer_receiver, peer_sender)
 }
 
+/// Injects `fault` on the link to `PEER` for `duration_ms` milliseconds.
 fn strike(drill: &Drill, fault: Fault, duration_ms: u64) {
     drill
         .with(|active_faults, now| active_faults.strike("d", fault, vec![PEER], duration_ms, now))
@@ -63,77 +69,82 @@ fn cut(direction: Direction) -> Fault {
 
 #[tokio::test]
 async fn what_a_cut_holds_back_arrives_in_order_when_it_ends() {
-    let (drill, mut link, mut arrives, tells) = link_faults();
+    let (drill, mut link, mut peer_receiver, peer_sender) = link_faults();
     link.sender.send(Bytes::from_static(b"1")).await.expect("nothing is cut");
-    assert_eq!(arrives.recv().await.as_deref(), Some(&b"1"[..]));
+    assert_eq!(peer_receiver.recv().await.as_deref(), Some(&b"1"[..]));
 
+    // Cutting the outgoing direction does not affect incoming messages.
     strike(&drill, cut(Direction::Out), 60_000);
-    tells.send(Bytes::from_static(b"heard")).await.expect("open");
-    let heard = tokio::time::timeout(SOON, link.receiver.recv())
+    peer_sender.send(Bytes::from_static(b"heard")).await.expect("open");
+    let received = tokio::time::timeout(SOON, link.receiver.recv())
         .await
         .expect("it still hears")
         .expect("open");
-    assert_eq!(&heard[..], b"heard");
+    assert_eq!(&received[..], b"heard");
 
-    let said = tokio::spawn(async move {
-        for word in ["2", "3"] {
-            link.sender.send(Bytes::from_static(word.as_bytes())).await.expect("open");
+    let sending = tokio::spawn(async move {
+        for message in ["2", "3"] {
+            link.sender.send(Bytes::from_static(message.as_bytes())).await.expect("open");
         }
         link
     });
 
-    assert!(tokio::time::timeout(MEANWHILE, arrives.recv()).await.is_err(), "nothing gets out");
+    // Outgoing messages arrive only after the cut is reverted.
+    assert!(
+        tokio::time::timeout(MEANWHILE, peer_receiver.recv()).await.is_err(),
+        "nothing gets out"
+    );
     drill.with(|active_faults, now| active_faults.revert("d", now)).expect("it has the lease");
-    for word in ["2", "3"] {
-        let arrived = tokio::time::timeout(SOON, arrives.recv()).await.expect("it goes on");
-        assert_eq!(arrived.as_deref(), Some(word.as_bytes()));
+    for message in ["2", "3"] {
+        let arrived = tokio::time::timeout(SOON, peer_receiver.recv()).await.expect("it goes on");
+        assert_eq!(arrived.as_deref(), Some(message.as_bytes()));
     }
 
-    said.await.expect("said");
+    sending.await.expect("said");
 }
 
 #[tokio::test]
 async fn a_cancelled_wait_for_what_a_cut_holds_back_loses_nothing_and_the_dead_man_ends_it() {
-    let (drill, mut link, _arrives, tells) = link_faults();
+    let (drill, mut link, _peer_receiver, peer_sender) = link_faults();
     strike(&drill, cut(Direction::In), 400);
-    tells.send(Bytes::from_static(b"word")).await.expect("open");
+    peer_sender.send(Bytes::from_static(b"word")).await.expect("open");
     assert!(
         tokio::time::timeout(MEANWHILE, link.receiver.recv()).await.is_err(),
         "it hears nothing"
     );
 
     let stop = tokio_util::sync::CancellationToken::new();
-    let following = tokio::spawn(drill.clone().follow(stop.clone()));
-    let heard = tokio::time::timeout(SOON, link.receiver.recv())
+    let expiry_task = tokio::spawn(drill.clone().follow(stop.clone()));
+    let received = tokio::time::timeout(SOON, link.receiver.recv())
         .await
         .expect("reverted by itself")
         .expect("open");
-    assert_eq!(&heard[..], b"word");
+    assert_eq!(&received[..], b"word");
     assert_eq!(drill.with(|active_faults, _| active_faults.reverted_alone()), 1);
 
     stop.cancel();
-    following.await.expect("it ends");
+    expiry_task.await.expect("it ends");
 }
 
 #[tokio::test]
 async fn a_slow_link_delays_every_message_by_the_same_and_keeps_their_order() {
-    let (drill, mut link, mut arrives, _tells) = link_faults();
+    let (drill, mut link, mut peer_receiver, _peer_sender) = link_faults();
     strike(&drill, Fault::Slow { peers: ["m2".to_owned()].into(), delay_ms: 200 }, 60_000);
-    let began = drill.now();
+    let started = drill.now();
     for number in 0..20_u8 {
         link.sender.send(Bytes::copy_from_slice(&[number])).await.expect("open");
     }
 
     assert!(
-        drill.now() - began < Duration::from_secs(3),
+        drill.now() - started < Duration::from_secs(3),
         "they are in flight together, not one after the other"
     );
 
     drill.with(|active_faults, now| active_faults.revert("d", now)).expect("it has the lease");
     link.sender.send(Bytes::copy_from_slice(&[20])).await.expect("open");
     for number in 0..21_u8 {
-        let arrived = tokio::time::timeout(SOON, arrives.recv()).await.expect("it arrives");
+        let arrived = tokio::time::timeout(SOON, peer_receiver.recv()).await.expect("it arrives");
         assert_eq!(arrived.as_deref(), Some(&[number][..]));
-        assert!(drill.now() - began >= Duration::from_millis(200), "{number} came early");
+        assert!(drill.now() - started >= Duration::from_millis(200), "{number} came early");
     }
 }

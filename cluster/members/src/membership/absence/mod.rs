@@ -1,8 +1,8 @@
-//! How long voters have been out of reach, and who votes in the place of one that is gone. Pure:
-//! time comes in.
+//! Tracks how long voters have been unreachable, and picks a learner to replace one that has been
+//! gone for too long. The module is pure: the current time is an argument.
 //!
-//! Off unless the setting `auto_replace` says otherwise: a machine that comes back after an hour is
-//! no news to an operator who meant to restart it.
+//! Replacement is off unless the setting `auto_replace` is on. A long absence may be intended, for
+//! example when an operator takes a machine down for an hour.
 
 use super::LAG_MAX;
 use super::reconcile::View;
@@ -13,11 +13,11 @@ use saltern_wire::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A leader that did not look for so long stood still itself: what it remembers of others says
-/// nothing any more.
+/// The longest gap between two observations after which the recorded absences are still trusted. A
+/// longer gap means that the leader itself was stalled, so they are discarded.
 const OWN_GAP_MAX: Duration = Duration::from_secs(5);
 
-/// Since when members have been out of reach, in the leader's monotonic time.
+/// The leader's record of which members are unreachable, and since when. All times are monotonic.
 #[derive(Debug, Clone, Default)]
 pub struct Absences {
     since: BTreeMap<MasterId, Duration>,
@@ -25,14 +25,15 @@ pub struct Absences {
 }
 
 impl Absences {
-    /// Takes a look at `now`: of `members`, those in `reachable` answered their last probe.
+    /// Records an observation at `now`. Of `members`, only those in `reachable` responded to their
+    /// last probe.
     pub fn handle_look(
         &mut self,
         members: &BTreeSet<MasterId>,
         reachable: &BTreeSet<MasterId>,
         now: Duration,
     ) {
-        if self.looked.is_some_and(|looked| now.saturating_sub(looked) > OWN_GAP_MAX) {
+        if self.looked.is_some_and(|last| now.saturating_sub(last) > OWN_GAP_MAX) {
             self.since.clear();
         }
 
@@ -43,20 +44,24 @@ impl Absences {
         }
     }
 
-    /// Forgets everything: this master does not lead any more.
+    /// Discards all recorded absences. Call this when the master is no longer the leader.
     pub fn forget(&mut self) {
         *self = Self::default();
     }
 
-    /// For how long the member has been out of reach.
+    /// Returns how long the member `id` has been unreachable, or `None` if it is not recorded as
+    /// absent.
     pub fn lasting(&self, id: MasterId, now: Duration) -> Option<Duration> {
         self.since.get(&id).map(|since| now.saturating_sub(*since))
     }
 }
 
-/// The master list in which a learner votes in the place of a voter that has been gone for too
-/// long, and what people are told. `None` if no voter is to be replaced, or no learner can replace
-/// it.
+/// Plans to replace a voter that has been unreachable for too long with a learner from the same
+/// region. Returns the next master list, in which the absent voter is a learner, and a message for
+/// the log.
+///
+/// Returns `None` if `auto_replace` is off, no voter is overdue, no learner is suitable, or too few
+/// voters would be reachable afterwards.
 pub fn replacement(
     view: &View<'_>,
     settings: &Settings,
@@ -67,40 +72,45 @@ pub fn replacement(
         return None;
     }
 
-    let patience = Duration::from_secs(settings.auto_replace_seconds);
-    let is_gone = |record: &&MasterRecord| {
+    let timeout = Duration::from_secs(settings.auto_replace_seconds);
+    let is_overdue = |record: &&MasterRecord| {
         record.role == Role::Voter
             && view.group.voters.contains(&record.id)
-            && absences.lasting(record.id, now).is_some_and(|lasting| lasting >= patience)
+            && absences.lasting(record.id, now).is_some_and(|absence| absence >= timeout)
     };
-    let gone = view.master_list.masters.iter().find(is_gone)?;
+    let absent = view.master_list.masters.iter().find(is_overdue)?;
+
     let keeps_up = |record: &MasterRecord| {
         let matched = view.group.matched.get(&record.id).copied().flatten();
         matched.is_some_and(|index| index + LAG_MAX >= view.group.last_log)
     };
 
-    let fits = |record: &&MasterRecord| {
+    let is_suitable = |record: &&MasterRecord| {
         view.group.learners.contains(&record.id)
             && view.reachable.contains(&record.id)
             && !view.far.contains(&record.id)
-            && record.region == gone.region
+            && record.region == absent.region
             && record.state == MasterState::Active
             && keeps_up(record)
     };
 
-    // One that was to vote all along, and found no place, goes before one that an operator keeps as
-    // a learner.
+    // Prefer a master that was meant to vote but found no free slot, over one that an operator
+    // chose to keep as a learner.
     let successor = view
         .master_list
         .masters
         .iter()
-        .filter(fits)
+        .filter(is_suitable)
         .min_by_key(|record| (record.role == Role::Learner, record.id))?;
-    let mut after = view.group.voters.clone();
-    after.remove(&gone.id);
-    after.insert(successor.id);
-    let answer = after.intersection(view.reachable).count();
-    if answer < majority(after.len()) || answer < cast::saturating::<usize>(settings.min_voters) {
+
+    // The reachable voters after the swap must be a majority, and at least `min_voters`.
+    let mut new_voters = view.group.voters.clone();
+    new_voters.remove(&absent.id);
+    new_voters.insert(successor.id);
+    let reachable_count = new_voters.intersection(view.reachable).count();
+    if reachable_count < majority(new_voters.len())
+        || reachable_count < cast::saturating::<usize>(settings.min_voters)
+    {
         return None;
     }
 
@@ -108,18 +118,18 @@ pub fn replacement(
     next.version += 1;
 
     for record in &mut next.masters {
-        if record.id == gone.id {
+        if record.id == absent.id {
             record.role = Role::Learner;
         } else if record.id == successor.id {
             record.role = Role::Voter;
         }
     }
 
-    let told = format!(
+    let message = format!(
         "{} has been out of reach for {} s: {} votes in its place (both in region {})",
-        gone.name, settings.auto_replace_seconds, successor.name, gone.region
+        absent.name, settings.auto_replace_seconds, successor.name, absent.region
     );
-    Some((next, told))
+    Some((next, message))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! What a change of the masters would do, worked out before anything is done. Pure: the same answer
-//! is what an operator is shown and what a master refuses by.
+//! Works out the effects of a membership change before anything is changed. The module is pure. The
+//! same plan is shown to the operator and decides whether the master refuses the change.
 
 use super::LAG_MAX;
 use saltern_wire::MasterId;
@@ -7,36 +7,36 @@ use saltern_wire::api::member::{MemberChange, MemberPlan};
 use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role, VOTERS_MAX, majority};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What stands now.
+/// The current state of the cluster, as the input for planning a membership change.
 #[derive(Debug, Clone)]
 pub struct Situation<'a> {
-    /// What is wanted so far.
+    /// The current master list, which describes the desired membership.
     pub master_list: &'a MasterList,
-    /// Who votes.
+    /// The current voters of the Raft group.
     pub voters: BTreeSet<MasterId>,
-    /// Who answered the last probe; the asking master included.
+    /// The masters that responded to their last probe, including the master that plans.
     pub reachable: BTreeSet<MasterId>,
-    /// Entries that a member lacks, if known.
+    /// The number of log entries by which each member lags, if known.
     pub lag: BTreeMap<MasterId, u64>,
-    /// Masters that answer, and lack a revision of files or pillar that another one has.
+    /// The reachable masters that lack a revision of files or pillar that another master has.
     pub lack_files: BTreeSet<MasterId>,
-    /// Who leads.
+    /// The current leader, if there is one.
     pub leader: Option<MasterId>,
-    /// Minions attached to a master, if it answers.
+    /// The number of minions attached to each reachable master.
     pub minions: BTreeMap<MasterId, u64>,
 }
 
-/// A change, worked out.
+/// The result of planning a membership change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// What people read.
+    /// The description of the change for the operator.
     pub view: MemberPlan,
-    /// The master list to put in place, not signed yet. `None`: nothing is to be done, or it is
-    /// refused.
+    /// The unsigned master list to commit. It is `None` if the change is refused or the master list
+    /// needs no change.
     pub next: Option<MasterList>,
 }
 
-/// Why there is nothing to work out.
+/// The error for a name or id that matches no master in the master list.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("there is no master {wanted:?}; there are {known}")]
 pub struct NoSuchMaster {
@@ -45,22 +45,28 @@ pub struct NoSuchMaster {
 }
 
 impl Situation<'_> {
-    /// The master of this name or number.
-    pub fn find(&self, wanted: &str) -> Result<&MasterRecord, NoSuchMaster> {
-        let named = self.master_list.masters.iter().find(|master| master.name == wanted);
+    /// Returns the master with the given name, or else with the given id.
+    ///
+    /// Fails if the master list contains neither.
+    pub fn find(&self, name_or_id: &str) -> Result<&MasterRecord, NoSuchMaster> {
+        let named = self.master_list.masters.iter().find(|master| master.name == name_or_id);
         let numbered =
-            || self.master_list.masters.iter().find(|master| master.id.to_string() == wanted);
+            || self.master_list.masters.iter().find(|master| master.id.to_string() == name_or_id);
         named.or_else(numbered).ok_or_else(|| NoSuchMaster {
-            wanted: wanted.into(),
+            wanted: name_or_id.into(),
             known: self.names(self.master_list.masters.iter().map(|master| master.id)).join(", "),
         })
     }
 
-    /// Works `change` of `wanted` out.
-    pub fn plan(&self, change: MemberChange, wanted: &str) -> Result<Plan, NoSuchMaster> {
-        let subject = match self.find(wanted) {
+    /// Plans `change` for the master with the given name or id. An unsafe change yields a plan that
+    /// is marked as refused.
+    ///
+    /// Fails if there is no such master. Removing an unknown master succeeds with an empty plan, so
+    /// that a removal can be repeated.
+    pub fn plan(&self, change: MemberChange, name_or_id: &str) -> Result<Plan, NoSuchMaster> {
+        let subject = match self.find(name_or_id) {
             Ok(subject) => subject,
-            Err(_) if change == MemberChange::Remove => return Ok(self.removed_before(wanted)),
+            Err(_) if change == MemberChange::Remove => return Ok(self.removed_before(name_or_id)),
             Err(error) => return Err(error),
         };
 
@@ -76,7 +82,8 @@ impl Situation<'_> {
         Ok(draft.finish())
     }
 
-    /// Voters as they will be once everything is done that the master list wants already.
+    /// Returns the current voters without those that the master list has already demoted or
+    /// removed.
     fn decided(&self) -> BTreeSet<MasterId> {
         let stays = |id: &&MasterId| {
             self.master_list.master(**id).is_some_and(|record| record.role == Role::Voter)
@@ -84,12 +91,15 @@ impl Situation<'_> {
         self.voters.iter().filter(stays).copied().collect()
     }
 
-    /// How many of `voters` may still die.
+    /// Returns how many more of `voters` can fail before the reachable ones are no longer a
+    /// majority.
     fn tolerance(&self, voters: &BTreeSet<MasterId>) -> u32 {
-        let answer = voters.intersection(&self.reachable).count();
-        u32::try_from(answer.saturating_sub(majority(voters.len()))).unwrap_or(0)
+        let reachable_count = voters.intersection(&self.reachable).count();
+        u32::try_from(reachable_count.saturating_sub(majority(voters.len()))).unwrap_or(0)
     }
 
+    /// Returns the names of the masters `ids`. A master that is not in the master list is called
+    /// `master <id>`.
     fn names(&self, ids: impl IntoIterator<Item = MasterId>) -> Vec<String> {
         let name = |id| {
             self.master_list
@@ -99,8 +109,9 @@ impl Situation<'_> {
         ids.into_iter().map(name).collect()
     }
 
-    /// A removal that was done before: repeating it succeeds and changes nothing.
-    fn removed_before(&self, wanted: &str) -> Plan {
+    /// Returns the empty plan for removing a master that is not in the master list. Repeating a
+    /// removal thus succeeds and changes nothing.
+    fn removed_before(&self, name_or_id: &str) -> Plan {
         let voters = self.decided();
         let names = self.names(voters.iter().copied());
         let tolerance = self.tolerance(&voters);
@@ -108,11 +119,11 @@ impl Situation<'_> {
         let view = MemberPlan {
             change: MemberChange::Remove,
             master: MasterId(0),
-            name: wanted.into(),
+            name: name_or_id.into(),
             master_list: (self.master_list.generation, self.master_list.version),
             steps: Vec::new(),
             warnings: vec![format!(
-                "the cluster has no master {wanted:?} (any more); there are {known}"
+                "the cluster has no master {name_or_id:?} (any more); there are {known}"
             )],
             refused: None,
             voters: (names.clone(), names),
@@ -123,11 +134,13 @@ impl Situation<'_> {
     }
 }
 
-/// A plan in the making.
+/// A builder that collects the steps, warnings and resulting master list of one membership change.
 struct Draft<'a> {
     situation: &'a Situation<'a>,
+    /// The master that the change applies to.
     subject: &'a MasterRecord,
     change: MemberChange,
+    /// The voters after the change.
     after: BTreeSet<MasterId>,
     next: Option<MasterList>,
     steps: Vec<String>,
@@ -143,36 +156,41 @@ impl<'a> Draft<'a> {
         Self { situation, subject, change, after, next: None, steps, warnings, refused: None }
     }
 
+    /// Plans to make the master a voter. Refuses if the voter limit is reached or the master is
+    /// unreachable.
     fn promote(&mut self) {
         let subject = self.subject;
         let name = &self.subject.name;
-        let votes = self.situation.voters.contains(&subject.id);
-        if subject.role == Role::Voter && votes {
+        let is_voter = self.situation.voters.contains(&subject.id);
+        if subject.role == Role::Voter && is_voter {
             return;
         }
 
-        let wanted =
+        let desired_voters =
             self.situation.master_list.masters.iter().filter(|master| master.role == Role::Voter);
-        let others = wanted.filter(|master| master.id != subject.id).count();
-        if others >= VOTERS_MAX {
-            let cause = format!(
-                "{others} masters vote or will vote, and {VOTERS_MAX} is the limit: \
+        let other_voters = desired_voters.filter(|master| master.id != subject.id).count();
+        if other_voters >= VOTERS_MAX {
+            let reason = format!(
+                "{other_voters} masters vote or will vote, and {VOTERS_MAX} is the limit: \
                  more would make every write wait for more disks. Demote one first"
             );
-            return self.refuse(cause);
+            self.refuse(reason);
+            return;
         }
 
         if !self.situation.reachable.contains(&subject.id) {
             let before = self.tolerance_before();
-            let cause = format!(
+            let reason = format!(
                 "{name} does not answer, and a voter that does not answer makes the majority \
                  larger without helping to reach it ({} voters, {before} of them may die now). \
                  Start it, then ask again",
                 self.after.len()
             );
-            return self.refuse(cause);
+            self.refuse(reason);
+            return;
         }
 
+        // The promotion is allowed. List what has to happen before the master votes.
         self.after.insert(subject.id);
         match self.situation.lag.get(&subject.id) {
             Some(lag) if *lag <= LAG_MAX => {}
@@ -194,12 +212,15 @@ impl<'a> Draft<'a> {
             ));
         }
 
-        // Repeating the request while the learner catches up changes nothing.
+        // If an earlier request has set the role and the learner is still catching up, the master
+        // list needs no change.
         if subject.role != Role::Voter {
             self.replace(|record| record.role = Role::Voter);
         }
     }
 
+    /// Plans to turn a voter into a learner. Refuses if the remaining voters could not work without
+    /// it.
     fn demote(&mut self) {
         let subject = self.subject;
         let name = &self.subject.name;
@@ -222,22 +243,26 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Plans to remove the master from the cluster. Refuses if it is the only master, or if the
+    /// remaining voters could not work without it.
     fn remove(&mut self) {
         let subject = self.subject;
         let name = &self.subject.name;
         self.after.remove(&subject.id);
 
         if self.situation.master_list.masters.len() == 1 {
-            return self.refuse(format!(
+            self.refuse(format!(
                 "{name} is the only master: without it there is no cluster. \
                  Let another one join first"
             ));
+            return;
         }
 
         if !self.bears("removed") {
             return;
         }
 
+        // The removal is allowed. Describe its steps for the operator.
         self.hand_over();
         self.steps.push(format!(
             "the master list that minions obey no longer names {name}: it is no longer trusted"
@@ -267,36 +292,41 @@ impl<'a> Draft<'a> {
             "the remaining masters get a new state secret; join tokens that were not used yet end"
                 .into(),
         );
+
         let mut next = self.successor();
         next.retire(subject.id);
         self.next = Some(next);
     }
 
+    /// Plans to move the master's minions to other masters. Refuses if the master is still joining,
+    /// or if no other master can take the minions.
     fn drain(&mut self) {
         let subject = self.subject;
         let name = &self.subject.name;
         match subject.state {
             MasterState::Draining => return,
             MasterState::Joining => {
-                return self.refuse(format!(
+                self.refuse(format!(
                     "{name} is still joining: it has no minions to give away. Wait, or remove it"
                 ));
+                return;
             }
             MasterState::Active => {}
         }
 
-        let takes = |record: &&MasterRecord| {
+        let can_take_minions = |record: &&MasterRecord| {
             record.id != subject.id
                 && record.state == MasterState::Active
                 && self.situation.reachable.contains(&record.id)
         };
 
-        if !self.situation.master_list.masters.iter().any(|record| takes(&record)) {
-            let cause = format!(
+        if !self.situation.master_list.masters.iter().any(|record| can_take_minions(&record)) {
+            let reason = format!(
                 "no other master is active and answers: the minions of {name} would have nowhere \
                  to go. Start another one, or undrain one"
             );
-            return self.refuse(cause);
+            self.refuse(reason);
+            return;
         }
 
         self.hand_over();
@@ -310,6 +340,7 @@ impl<'a> Draft<'a> {
         self.replace(|record| record.state = MasterState::Draining);
     }
 
+    /// Plans to let a draining master accept minions again.
     fn undrain(&mut self) {
         let name = &self.subject.name;
         match self.subject.state {
@@ -321,14 +352,18 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Whether the voters that remain reach a majority; refuses if not.
-    fn bears(&mut self, what: &str) -> bool {
+    /// Checks that the voters which remain after the change can keep the cluster working. A
+    /// majority of them must be reachable, and enough of them must have all revisions of files.
+    ///
+    /// Returns `false` and marks the plan as refused if not. Adds a warning if the fault tolerance
+    /// drops. `action` is the word for the change in messages, such as "removed".
+    fn bears(&mut self, action: &str) -> bool {
         let name = &self.subject.name;
-        let all = self.after.len();
-        let need = majority(self.after.len());
-        let answer = self.after.intersection(&self.situation.reachable).count();
+        let total = self.after.len();
+        let needed = majority(self.after.len());
+        let reachable_count = self.after.intersection(&self.situation.reachable).count();
 
-        if all == 0 {
+        if total == 0 {
             self.refuse(format!(
                 "{name} is the only voter: without it nothing commits. \
                  Promote another master first, or let one join"
@@ -336,14 +371,14 @@ impl<'a> Draft<'a> {
             return false;
         }
 
-        if answer < need {
+        if reachable_count < needed {
             let dead = self.after.difference(&self.situation.reachable).copied();
-            let silent = self.situation.names(dead).join(", ");
+            let dead_names = self.situation.names(dead).join(", ");
             let remedy =
                 if self.change == MemberChange::Remove { "remove" } else { "remove or demote" };
             self.refuse(format!(
-                "with {name} {what}, {answer} of {all} voters answer and {need} are needed: \
-                 writes would stop. Bring {silent} back first, or {remedy} {silent} instead"
+                "with {name} {action}, {reachable_count} of {total} voters answer and {needed} are needed: \
+                 writes would stop. Bring {dead_names} back first, or {remedy} {dead_names} instead"
             ));
             return false;
         }
@@ -351,14 +386,15 @@ impl<'a> Draft<'a> {
         let lagging =
             self.situation.names(self.after.intersection(&self.situation.lack_files).copied());
 
-        // A master that lags itself may go while another voter has everything: it may be the one
-        // that cannot catch up.
-        let enough = if self.situation.lack_files.contains(&self.subject.id) { 1 } else { need };
-        if answer - lagging.len() < enough {
+        // Normally a majority must have every revision of files. If the leaving master lacks files
+        // itself, one such voter is enough, because that master may be unable to catch up.
+        let up_to_date_needed =
+            if self.situation.lack_files.contains(&self.subject.id) { 1 } else { needed };
+        if reachable_count - lagging.len() < up_to_date_needed {
             self.refuse(format!(
-                "with {name} {what}, {} of {all} voters have every revision of files and {need} \
+                "with {name} {action}, {} of {total} voters have every revision of files and {needed} \
                  are needed. Wait until `saltern cluster status` shows that {} caught up",
-                answer - lagging.len(),
+                reachable_count - lagging.len(),
                 lagging.join(", ")
             ));
             return false;
@@ -375,6 +411,7 @@ impl<'a> Draft<'a> {
         true
     }
 
+    /// Adds a step for the leadership transfer if the affected master is the leader.
     fn hand_over(&mut self) {
         if self.situation.leader == Some(self.subject.id) {
             self.steps
@@ -382,20 +419,22 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Returns a copy of the master list with the next version number.
     fn successor(&self) -> MasterList {
         let mut next = self.situation.master_list.clone();
         next.version += 1;
         next
     }
 
+    /// Plans the next master list, in which `change` is applied to the affected master's record.
     fn replace(&mut self, change: impl Fn(&mut MasterRecord)) {
         let mut next = self.successor();
         next.masters.iter_mut().filter(|record| record.id == self.subject.id).for_each(change);
         self.next = Some(next);
     }
 
-    fn refuse(&mut self, cause: String) {
-        self.refused = Some(cause);
+    fn refuse(&mut self, reason: String) {
+        self.refused = Some(reason);
     }
 
     fn tolerance_before(&self) -> u32 {
@@ -406,6 +445,7 @@ impl<'a> Draft<'a> {
         self.situation.tolerance(&self.after)
     }
 
+    /// Builds the plan. A refused plan has no steps and no new master list.
     fn finish(self) -> Plan {
         let before = self.situation.names(self.situation.decided());
         let tolerance = (self.tolerance_before(), self.tolerance_after());

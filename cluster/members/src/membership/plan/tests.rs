@@ -1,8 +1,10 @@
-//! What would lose the quorum is refused with its numbers; what is so already is left alone.
+//! Tests of membership plans. A change that would lose the quorum is refused with the relevant
+//! numbers, and a change that is already in effect does nothing.
 
 use super::super::tests::{ids, master_list, set};
 use super::*;
 
+/// Returns a cluster that master 1 leads, in which no member lags and master 2 has 40 minions.
 fn situation<'a>(master_list: &'a MasterList, voters: &[u64], reachable: &[u64]) -> Situation<'a> {
     Situation {
         master_list,
@@ -15,10 +17,11 @@ fn situation<'a>(master_list: &'a MasterList, voters: &[u64], reachable: &[u64])
     }
 }
 
-fn planned(situation: &Situation<'_>, change: MemberChange, wanted: &str) -> Plan {
-    situation.plan(change, wanted).expect("it is there")
+fn planned(situation: &Situation<'_>, change: MemberChange, name_or_id: &str) -> Plan {
+    situation.plan(change, name_or_id).expect("it is there")
 }
 
+/// Asserts that `plan` is refused and changes nothing, and returns the reason.
 fn refused(plan: &Plan) -> &str {
     assert!(plan.next.is_none() && plan.view.steps.is_empty(), "{plan:?}");
     plan.view.refused.as_deref().expect("refused")
@@ -26,22 +29,25 @@ fn refused(plan: &Plan) -> &str {
 
 #[test]
 fn what_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
+    // With m3 dead, the cluster cannot do without m2.
     let three = master_list(&[1, 2, 3], &[]);
     let one_dead = situation(&three, &[1, 2, 3], &[1, 2]);
     for change in [MemberChange::Demote, MemberChange::Remove] {
         let plan = planned(&one_dead, change, "m2");
-        let cause = refused(&plan);
+        let reason = refused(&plan);
         assert!(
-            cause.contains("1 of 2 voters answer and 2 are needed")
-                && cause.contains("Bring m3 back"),
-            "{cause}"
+            reason.contains("1 of 2 voters answer and 2 are needed")
+                && reason.contains("Bring m3 back"),
+            "{reason}"
         );
     }
 
+    // The dead master itself can be removed.
     let plan = planned(&one_dead, MemberChange::Remove, "m3");
     assert_eq!(plan.view.tolerance, (0, 0));
     assert_eq!(plan.next.expect("the dead one may go").masters.len(), 2);
 
+    // The last voter can be neither demoted nor removed, even if a learner remains.
     let one = master_list(&[1], &[]);
     assert!(
         refused(&planned(&situation(&one, &[1], &[1]), MemberChange::Demote, "m1"))
@@ -61,29 +67,33 @@ fn what_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
 
 #[test]
 fn the_way_up_and_down_says_what_the_cluster_bears() {
-    let wanted = master_list(&[1, 2, 3, 4], &[5]);
-    let all = situation(&wanted, &[1, 2, 3, 4], &[1, 2, 3, 4, 5]);
-    let up = planned(&all, MemberChange::Promote, "m5");
+    let desired = master_list(&[1, 2, 3, 4], &[5]);
+    let all = situation(&desired, &[1, 2, 3, 4], &[1, 2, 3, 4, 5]);
+    let promotion = planned(&all, MemberChange::Promote, "m5");
     assert_eq!(
-        (up.view.tolerance, up.view.voters.1.len(), up.view.master_list),
+        (promotion.view.tolerance, promotion.view.voters.1.len(), promotion.view.master_list),
         ((1, 2), 5, (1, 7))
     );
 
-    let next = up.next.expect("a directory");
+    let next = promotion.next.expect("a directory");
     assert_eq!(
         (next.version, next.master(MasterId(5)).map(|master| master.role)),
         (8, Some(Role::Voter))
     );
 
-    let down = planned(&all, MemberChange::Demote, "m1");
-    assert_eq!(down.view.tolerance, (1, 1));
-    assert!(down.view.steps[0].contains("hands leadership over first"), "{:?}", down.view.steps);
+    let demotion = planned(&all, MemberChange::Demote, "m1");
+    assert_eq!(demotion.view.tolerance, (1, 1));
+    assert!(
+        demotion.view.steps[0].contains("hands leadership over first"),
+        "{:?}",
+        demotion.view.steps
+    );
 }
 
 #[test]
 fn a_voter_that_does_not_answer_and_a_sixth_one_are_refused() {
-    let wanted = master_list(&[1, 2], &[3]);
-    let plan = planned(&situation(&wanted, &[1, 2], &[1, 2]), MemberChange::Promote, "3");
+    let desired = master_list(&[1, 2], &[3]);
+    let plan = planned(&situation(&desired, &[1, 2], &[1, 2]), MemberChange::Promote, "3");
     assert!(refused(&plan).contains("m3 does not answer"), "{plan:?}");
 
     let full = master_list(&[1, 2, 3, 4, 5], &[6]);
@@ -97,10 +107,10 @@ fn a_voter_that_does_not_answer_and_a_sixth_one_are_refused() {
 
 #[test]
 fn a_repeated_change_is_done_already() {
-    let mut wanted = master_list(&[1, 2], &[3]);
-    set(&mut wanted, 2, |master| master.state = MasterState::Draining);
+    let mut desired = master_list(&[1, 2], &[3]);
+    set(&mut desired, 2, |master| master.state = MasterState::Draining);
 
-    let all = situation(&wanted, &[1, 2], &[1, 2, 3]);
+    let all = situation(&desired, &[1, 2], &[1, 2, 3]);
     for (change, master) in [
         (MemberChange::Promote, "m1"),
         (MemberChange::Demote, "m3"),
@@ -121,9 +131,9 @@ fn a_repeated_change_is_done_already() {
 
 #[test]
 fn minions_of_a_draining_master_must_have_somewhere_to_go() {
-    let wanted = master_list(&[1, 2], &[]);
-    let plan = planned(&situation(&wanted, &[1, 2], &[1]), MemberChange::Drain, "m1");
+    let desired = master_list(&[1, 2], &[]);
+    let plan = planned(&situation(&desired, &[1, 2], &[1]), MemberChange::Drain, "m1");
     assert!(refused(&plan).contains("nowhere to go"), "{plan:?}");
-    let plan = planned(&situation(&wanted, &[1, 2], &[1, 2]), MemberChange::Drain, "m2");
+    let plan = planned(&situation(&desired, &[1, 2], &[1, 2]), MemberChange::Drain, "m2");
     assert!(plan.view.steps[0].contains("40 minions"), "{plan:?}");
 }

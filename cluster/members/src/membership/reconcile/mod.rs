@@ -1,4 +1,5 @@
-//! What the leader does next so that the group becomes what the master list wants. Pure.
+//! Decides the leader's next step towards making the Raft group match the master list. The module
+//! is pure; the sweep executes the steps.
 
 use super::LAG_MAX;
 use saltern_consensus::raft::LeaderState;
@@ -6,35 +7,38 @@ use saltern_wire::MasterId;
 use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role, VOTERS_MAX, majority};
 use std::collections::BTreeSet;
 
-/// One step. Each is harmless to take twice.
+/// One action of the leader that brings the Raft group closer to the master list. Every step is
+/// safe to repeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// A change of the voters was left half done by a leader that died: finish it.
+    /// Finishes a change of voters that a previous leader left in joint consensus.
     Settle,
-    /// This leader is not to lead any more: another voter is.
+    /// Transfers leadership, because the current leader is removed, demoted or draining.
     HandOver {
-        /// Who is to lead.
+        /// The voter that should become the leader.
         successor: MasterId,
-        /// Why this one is not.
+        /// The reason for the transfer, for the log.
         why: &'static str,
     },
-    /// A member that the master list does not name leaves the group.
+    /// Removes a member from the Raft group that is no longer in the master list.
     Remove(MasterId),
-    /// Exactly these vote; any other former voter stays as a learner.
+    /// Replaces the set of voters. Former voters stay in the group as learners.
     Voters {
-        /// Who votes from then on.
+        /// The complete new set of voters.
         voters: BTreeSet<MasterId>,
-        /// What it is for, for people.
+        /// The reason for the change, for the log.
         why: String,
     },
-    /// A master of the master list begins to receive the log.
+    /// Adds a master from the master list to the Raft group as a learner, so that it receives the
+    /// log.
     AddLearner(MasterId),
-    /// A master that has caught up is active from now on.
+    /// Marks a joining master that has caught up as `Active` in the master list.
     Activate(MasterId),
 }
 
 impl Step {
-    /// Who votes after it, if it takes a vote away or gives one.
+    /// Returns the voters after this step, given the current `voters`. Returns `None` if the step
+    /// neither adds nor removes a voter.
     pub fn voters_after(&self, voters: &BTreeSet<MasterId>) -> Option<BTreeSet<MasterId>> {
         match self {
             Self::Voters { voters: after, .. } => Some(after.clone()),
@@ -50,43 +54,49 @@ impl Step {
     }
 }
 
-/// Whether a majority of `voters` is among those who answer.
+/// Checks that a majority of `voters` is in `reachable`.
+///
+/// Fails with a message that gives the numbers if it is not, or if there are no voters.
 pub fn bears(voters: &BTreeSet<MasterId>, reachable: &BTreeSet<MasterId>) -> Result<(), String> {
-    let answer = voters.intersection(reachable).count();
-    let need = majority(voters.len());
-    if !voters.is_empty() && answer >= need {
+    let reachable_count = voters.intersection(reachable).count();
+    let needed = majority(voters.len());
+    if !voters.is_empty() && reachable_count >= needed {
         return Ok(());
     }
 
     Err(format!(
-        "of {} voters that would remain {answer} answer and {need} are needed",
+        "of {} voters that would remain {reachable_count} answer and {needed} are needed",
         voters.len()
     ))
 }
 
-/// What the leader knows.
+/// The leader's view of the desired and the actual membership, from which it decides the next step.
 #[derive(Debug, Clone)]
 pub struct View<'a> {
-    /// This master, which leads.
+    /// The id of this master, which is the leader.
     pub own: MasterId,
-    /// What is wanted.
+    /// The desired membership.
     pub master_list: &'a MasterList,
-    /// What is.
+    /// The actual state of the Raft group.
     pub group: &'a LeaderState,
-    /// Members that answered the last probe; this one included.
+    /// The members that responded to their last probe, including this master.
     pub reachable: &'a BTreeSet<MasterId>,
-    /// Learners that may not vote: too far away for the group's timing, or too far behind in files.
+    /// The learners that must not be promoted, because their latency is too high for the group's
+    /// timing or they lack revisions of files.
     pub far: &'a BTreeSet<MasterId>,
 }
 
-/// The next step, if there is one. An error says why a step that is due has to wait.
+/// Returns the next step that brings the Raft group closer to the master list, or `None` if there
+/// is nothing to do now.
+///
+/// Fails with the reason if a step is due but must wait, because too few voters are reachable.
 pub fn next(view: &View<'_>) -> Result<Option<Step>, String> {
     if view.group.joint {
         return Ok(Some(Step::Settle));
     }
 
-    // Removals come first: a voter that is gone for ever only makes the majority larger, so that
-    // the group never bears less for its removal than before.
+    // Removals come first. A voter that is gone for good only enlarges the majority, so removing it
+    // never lowers the group's fault tolerance.
     if let Some(step) = view.let_go()? {
         return Ok(Some(step));
     }
@@ -100,63 +110,75 @@ pub fn next(view: &View<'_>) -> Result<Option<Step>, String> {
     Ok(view.take_in())
 }
 
-/// The best voter to lead in the place of `own`: one that keeps up, answers, stays and has most of
-/// the log. `None` if there is none.
+/// Chooses the voter that should take over leadership from this master. A candidate must be
+/// reachable, caught up, meant to remain a voter, and not draining. The longest log wins, and then
+/// the lowest id. Returns `None` if there is no candidate.
 pub fn successor(view: &View<'_>) -> Option<MasterId> {
-    let fit = |id: &&MasterId| {
+    let is_candidate = |id: &&MasterId| {
         **id != view.own
             && view.reachable.contains(id)
             && view.keeps_up(**id)
-            && view.master_list.master(**id).is_some_and(|record| stays(record))
+            && view.master_list.master(**id).is_some_and(stays)
     };
 
     view.group
         .voters
         .iter()
-        .filter(fit)
+        .filter(is_candidate)
         .max_by_key(|id| (view.matched(**id), std::cmp::Reverse(**id)))
         .copied()
 }
 
+/// Returns whether the master is meant to be a voter and is not draining.
 fn stays(record: &MasterRecord) -> bool {
     record.role == Role::Voter && record.state != MasterState::Draining
 }
 
 impl View<'_> {
+    /// Returns the highest log index that the member `id` has acknowledged, if any.
     fn matched(&self, id: MasterId) -> Option<u64> {
         self.group.matched.get(&id).copied().flatten()
     }
 
+    /// Returns whether the member `id` lags behind the leader by at most `LAG_MAX` entries.
     fn keeps_up(&self, id: MasterId) -> bool {
         self.matched(id).is_some_and(|index| index + LAG_MAX >= self.group.last_log)
     }
 
-    /// The first member that the master list does not name.
+    /// Returns the step that removes the first group member that is not in the master list, if
+    /// there is one. If that member is the leader itself, the step is a leadership transfer.
+    ///
+    /// Fails if too few other voters are reachable.
     fn let_go(&self) -> Result<Option<Step>, String> {
         let members = self.group.voters.iter().chain(&self.group.learners);
-        let Some(gone) = members.copied().find(|id| self.master_list.master(*id).is_none()) else {
+        let Some(removed) = members.copied().find(|id| self.master_list.master(*id).is_none())
+        else {
             return Ok(None);
         };
 
-        if gone == self.own {
-            // No master that stays may lead: any other voter is better than one that has left.
-            let any =
-                self.group.voters.iter().find(|id| **id != gone && self.reachable.contains(id));
-            let successor = successor(self).or(any.copied()).ok_or("no other voter answers")?;
+        if removed == self.own {
+            // If there is no ideal successor, any reachable voter is a better leader than one that
+            // was removed.
+            let fallback =
+                self.group.voters.iter().find(|id| **id != removed && self.reachable.contains(id));
+            let successor =
+                successor(self).or(fallback.copied()).ok_or("no other voter answers")?;
             return Ok(Some(Step::HandOver { successor, why: "it left the master list" }));
         }
 
-        if self.group.voters.contains(&gone) {
+        if self.group.voters.contains(&removed) {
             let mut after = self.group.voters.clone();
-            after.remove(&gone);
-            bears(&after, self.reachable)
-                .map_err(|cause| format!("master {gone} cannot leave the group yet: {cause}"))?;
+            after.remove(&removed);
+            bears(&after, self.reachable).map_err(|reason| {
+                format!("master {removed} cannot leave the group yet: {reason}")
+            })?;
         }
 
-        Ok(Some(Step::Remove(gone)))
+        Ok(Some(Step::Remove(removed)))
     }
 
-    /// A leader that gives its minions away, or is to be a learner, hands over first.
+    /// Returns a leadership transfer if the leader is draining or is meant to become a learner, and
+    /// a suitable successor exists.
     fn step_aside(&self) -> Option<Step> {
         let own = self.master_list.master(self.own)?;
         let why = match (own.role, own.state) {
@@ -167,8 +189,10 @@ impl View<'_> {
         successor(self).map(|successor| Step::HandOver { successor, why })
     }
 
-    /// One voter less that is to be a learner, one more that has caught up, or one in the place of
-    /// the other.
+    /// Returns the step that demotes one voter, promotes one caught-up learner, or does both at
+    /// once, as the master list requires. Returns `None` if no such change is possible.
+    ///
+    /// Fails if no majority of the resulting voters is reachable.
     fn settle_voters(&self) -> Result<Option<Step>, String> {
         let role = |id: &MasterId| self.master_list.master(*id).map(|record| record.role);
         let demoted = self
@@ -177,11 +201,14 @@ impl View<'_> {
             .iter()
             .copied()
             .find(|id| *id != self.own && role(id) == Some(Role::Learner));
-        let room = self.group.voters.len() - usize::from(demoted.is_some()) < VOTERS_MAX;
-        let fit = |id: &MasterId| {
+
+        // A demotion frees a slot, which a learner can take in the same step.
+        let has_free_slot = self.group.voters.len() - usize::from(demoted.is_some()) < VOTERS_MAX;
+        let is_promotable = |id: &MasterId| {
             role(id) == Some(Role::Voter) && self.keeps_up(*id) && !self.far.contains(id)
         };
-        let promoted = self.group.learners.iter().copied().find(|id| room && fit(id));
+        let promoted =
+            self.group.learners.iter().copied().find(|id| has_free_slot && is_promotable(id));
         let mut voters = self.group.voters.clone();
 
         let name = |id: MasterId| self.name(id);
@@ -192,14 +219,17 @@ impl View<'_> {
             (Some(old), Some(new)) => format!("{} votes in the place of {}", name(new), name(old)),
         };
 
-        demoted.iter().for_each(|old| _ = voters.remove(old));
+        if let Some(old) = demoted {
+            voters.remove(&old);
+        }
         voters.extend(promoted);
         bears(&voters, self.reachable)
-            .map_err(|cause| format!("the voters cannot be changed yet ({why}): {cause}"))?;
+            .map_err(|reason| format!("the voters cannot be changed yet ({why}): {reason}"))?;
         Ok(Some(Step::Voters { voters, why }))
     }
 
-    /// The first master of the master list that comes in.
+    /// Returns the next step for the first master that is still joining: either adding it as a
+    /// learner, or activating it once it has caught up.
     fn take_in(&self) -> Option<Step> {
         for master in &self.master_list.masters {
             let votes = self.group.voters.contains(&master.id);

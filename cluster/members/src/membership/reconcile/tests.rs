@@ -1,9 +1,10 @@
-//! The first member that needs something gets one step, and no voter that the quorum needs is
-//! removed.
+//! Tests of the leader's choice of the next membership step. It takes one step at a time, and never
+//! removes a voter that the quorum needs.
 
 use super::super::tests::{group, ids, master_list, set};
 use super::*;
 
+/// Returns the next step that the leader, master 1, would take.
 fn look(
     master_list: &MasterList,
     group: &LeaderState,
@@ -12,15 +13,24 @@ fn look(
     look_far(master_list, group, reachable, &[])
 }
 
+/// Returns the next step that the leader, master 1, would take if the `ineligible` learners must
+/// not be promoted.
 fn look_far(
     master_list: &MasterList,
     group: &LeaderState,
     reachable: &[u64],
-    far: &[u64],
+    ineligible: &[u64],
 ) -> Result<Option<Step>, String> {
-    next(&View { own: MasterId(1), master_list, group, reachable: &ids(reachable), far: &ids(far) })
+    next(&View {
+        own: MasterId(1),
+        master_list,
+        group,
+        reachable: &ids(reachable),
+        far: &ids(ineligible),
+    })
 }
 
+/// Returns the ids of the new voters in `step`. Panics if it is not a change of voters.
 fn voters(step: Result<Option<Step>, String>) -> Vec<u64> {
     match step {
         Ok(Some(Step::Voters { voters, .. })) => voters.into_iter().map(|id| id.0).collect(),
@@ -30,20 +40,25 @@ fn voters(step: Result<Option<Step>, String>) -> Vec<u64> {
 
 #[test]
 fn a_joiner_becomes_a_learner_then_a_voter_then_active() {
-    let mut wanted = master_list(&[1, 2], &[]);
-    set(&mut wanted, 2, |master| master.state = MasterState::Joining);
-    assert_eq!(look(&wanted, &group(&[1], &[]), &[1]), Ok(Some(Step::AddLearner(MasterId(2)))));
+    let mut desired = master_list(&[1, 2], &[]);
+    set(&mut desired, 2, |master| master.state = MasterState::Joining);
+    assert_eq!(look(&desired, &group(&[1], &[]), &[1]), Ok(Some(Step::AddLearner(MasterId(2)))));
 
-    let mut far = group(&[1], &[2]);
-    far.matched.insert(MasterId(2), Some(10_000 - LAG_MAX - 1));
-    assert_eq!(look(&wanted, &far, &[1, 2]), Ok(None), "it catches up");
+    let mut lagging = group(&[1], &[2]);
+    lagging.matched.insert(MasterId(2), Some(10_000 - LAG_MAX - 1));
+    assert_eq!(look(&desired, &lagging, &[1, 2]), Ok(None), "it catches up");
+
+    // A learner that has caught up is promoted, unless it is ineligible.
     assert_eq!(
-        look_far(&wanted, &group(&[1], &[2]), &[1, 2], &[2])
+        look_far(&desired, &group(&[1], &[2]), &[1, 2], &[2])
             .map(|step| matches!(step, Some(Step::Voters { .. }))),
         Ok(false)
     );
-    assert_eq!(voters(look(&wanted, &group(&[1], &[2]), &[1, 2])), [1, 2]);
-    assert_eq!(look(&wanted, &group(&[1, 2], &[]), &[1, 2]), Ok(Some(Step::Activate(MasterId(2)))));
+    assert_eq!(voters(look(&desired, &group(&[1], &[2]), &[1, 2])), [1, 2]);
+    assert_eq!(
+        look(&desired, &group(&[1, 2], &[]), &[1, 2]),
+        Ok(Some(Step::Activate(MasterId(2))))
+    );
 }
 
 #[test]
@@ -69,41 +84,45 @@ fn the_sixth_master_waits_for_a_place_and_takes_it_in_one_step_with_the_one_who_
 #[test]
 fn a_leader_that_is_to_go_hands_over_to_a_voter_that_keeps_up_answers_and_stays() {
     let all_three = [1, 2, 3];
-    let step = |wanted: &MasterList, group: &LeaderState| match look(wanted, group, &all_three) {
-        Ok(Some(Step::HandOver { successor, .. })) => successor.0,
-        other => panic!("{other:?}"),
-    };
+    let successor_id =
+        |desired: &MasterList, group: &LeaderState| match look(desired, group, &all_three) {
+            Ok(Some(Step::HandOver { successor, .. })) => successor.0,
+            other => panic!("{other:?}"),
+        };
+
+    // The leader can leave in three ways: it is removed, demoted or drained.
     let mut removed = master_list(&[1, 2, 3], &[]);
     let mut demoted = master_list(&[2, 3], &[1]);
     removed.masters.remove(0);
     let mut draining = master_list(&[1, 2, 3], &[]);
     set(&mut draining, 1, |master| master.state = MasterState::Draining);
+
     let mut lagging = group(&[1, 2, 3], &[]);
     lagging.matched.insert(MasterId(2), Some(1));
-    for wanted in [&removed, &demoted, &draining] {
-        assert_eq!(step(wanted, &group(&[1, 2, 3], &[])), 2);
-        assert_eq!(step(wanted, &lagging), 3, "the other one keeps up");
+    for desired in [&removed, &demoted, &draining] {
+        assert_eq!(successor_id(desired, &group(&[1, 2, 3], &[])), 2);
+        assert_eq!(successor_id(desired, &lagging), 3, "the other one keeps up");
     }
 
     set(&mut demoted, 2, |master| master.state = MasterState::Draining);
-    assert_eq!(step(&demoted, &group(&[1, 2, 3], &[])), 3, "the other one stays");
+    assert_eq!(successor_id(&demoted, &group(&[1, 2, 3], &[])), 3, "the other one stays");
 }
 
 #[test]
 fn a_needed_voter_stays_and_a_dead_one_may_go() {
-    let mut wanted = master_list(&[1, 2, 3], &[]);
-    wanted.masters.pop();
+    let mut desired = master_list(&[1, 2, 3], &[]);
+    desired.masters.pop();
     let three = group(&[1, 2, 3], &[]);
-    let cause = look(&wanted, &three, &[1, 3]).expect_err("m2 is dead");
-    assert!(cause.contains("1 answer and 2 are needed"), "{cause}");
+    let reason = look(&desired, &three, &[1, 3]).expect_err("m2 is dead");
+    assert!(reason.contains("1 answer and 2 are needed"), "{reason}");
     assert_eq!(
-        look(&wanted, &three, &[1, 2]),
+        look(&desired, &three, &[1, 2]),
         Ok(Some(Step::Remove(MasterId(3)))),
         "m3 itself is dead"
     );
 
-    let cause = look(&master_list(&[1, 2], &[3]), &three, &[1, 3]).expect_err("m2 is dead");
-    assert!(cause.contains("cannot be changed yet"), "{cause}");
+    let reason = look(&master_list(&[1, 2], &[3]), &three, &[1, 3]).expect_err("m2 is dead");
+    assert!(reason.contains("cannot be changed yet"), "{reason}");
 }
 
 #[test]
@@ -127,7 +146,7 @@ fn a_step_tells_who_votes_after_it_so_that_they_can_be_asked_first() {
     );
     assert_eq!(Step::Settle.voters_after(&three), None);
 
-    // The other one of the two has died since the last probe.
+    // One of the two remaining voters has died since the last probe.
     let refused = bears(&two, &ids(&[1])).expect_err("one of two is no majority");
     assert_eq!(refused, "of 2 voters that would remain 1 answer and 2 are needed");
     assert_eq!(bears(&three, &two), Ok(()));

@@ -1,10 +1,14 @@
-//! What the loss of some masters would mean. Pure: members, distances and timing come in.
+//! Predicts the effect of losing some masters. The module is pure: its inputs are the members,
+//! their latencies and Raft's timing.
 //!
-//! **What it knows.** Whether the voters that are left are a majority of all; who of them may lead;
-//! how far the nearest majority is away from each, which is how long a commit takes beside the
-//! disks' syncs; and how long Raft's timing takes to notice and to elect. **What it cannot know:**
-//! which of several masters wins an election (the one whose timer runs out first, and timers are
-//! drawn), and whether the leader dies at once or goes silent; it says so.
+//! A forecast states whether the remaining voters form a majority, and which of them could lead.
+//! For each possible leader it gives the round trip to the nearest majority, which is the commit
+//! latency without disk syncs. It also estimates how long Raft takes to notice the loss and elect a
+//! leader.
+//!
+//! A forecast cannot tell which of several candidates wins an election, because election timers are
+//! random. It also cannot tell whether the leader will die at once or just go silent. The result
+//! states these limits.
 
 use saltern_consensus::mesh::latency::pair;
 use saltern_wire::MasterId;
@@ -13,41 +17,41 @@ use saltern_wire::cast;
 use saltern_wire::profile::Timing;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One master of the cluster.
+/// A master of the cluster, as input for a forecast.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Who.
+    /// The master's id.
     pub id: MasterId,
-    /// Its name.
+    /// The master's name.
     pub name: String,
-    /// Its region.
+    /// The master's region.
     pub region: String,
-    /// Its zone.
+    /// The master's zone.
     pub zone: String,
-    /// Whether it votes.
+    /// Whether the master is a voter.
     pub votes: bool,
-    /// Whether it answers.
+    /// Whether the master responded to its last probe.
     pub reachable: bool,
-    /// Minions attached to it.
+    /// The number of minions attached to the master.
     pub minions: u64,
 }
 
-/// The cluster as it is.
+/// The current state of the cluster, as input for a forecast.
 #[derive(Debug, Clone)]
 pub struct Cluster<'a> {
-    /// Its masters.
+    /// All masters of the cluster.
     pub members: &'a [Member],
-    /// Who leads.
+    /// The current leader, if there is one.
     pub leader: Option<MasterId>,
-    /// How far they are from each other.
+    /// The measured round-trip times between pairs of masters.
     pub latencies: &'a BTreeMap<(MasterId, MasterId), RoundTrip>,
     /// Raft's timing.
     pub timing: Timing,
-    /// The region that is to lead; empty for none.
+    /// The region in which the leader should be, or an empty string for no preference.
     pub preferred_region: &'a str,
 }
 
-/// Which masters are lost.
+/// A set of masters whose loss a forecast assumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Loss {
     /// Every master of a region.
@@ -58,50 +62,53 @@ pub enum Loss {
     Master(String),
 }
 
-/// Why there is no forecast.
+/// The reason why the losses requested for a forecast are invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LossError {
-    /// Nothing was named.
+    /// The list of losses is empty.
     #[error(
         "say what would be lost: region:NAME, zone:NAME or a master's name; several with commas"
     )]
     Nothing,
-    /// It is none of the three.
+    /// This item is not `region:NAME`, `zone:NAME` or a master's name.
     #[error("{0:?} is no loss: write region:NAME, zone:NAME or a master's name")]
     Malformed(String),
-    /// No master is meant by it.
+    /// No master matches the named region, zone or master.
     #[error("no master is in {kind} {name:?}; there are {known}")]
     NoMatch {
         /// `region`, `zone` or `the cluster under the name`.
         kind: &'static str,
-        /// What was written.
+        /// The name that matched no master.
         name: String,
-        /// What there is, comma separated.
+        /// The names of this kind that exist, separated by commas.
         known: String,
     },
 }
 
 impl Loss {
-    /// Reads `region:eu,zone:eu-1,m4`.
+    /// Parses a comma-separated list of losses, such as `region:eu,zone:eu-1,m4`.
+    ///
+    /// Fails with `Empty` if the list has no items, and with `Malformed` if an item is invalid.
     pub fn parse_all(text: &str) -> Result<Vec<Self>, LossError> {
-        let words: Vec<&str> =
-            text.split(',').map(str::trim).filter(|word| !word.is_empty()).collect();
-        if words.is_empty() {
+        let items: Vec<&str> =
+            text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
+        if items.is_empty() {
             return Err(LossError::Nothing);
         }
-        words.into_iter().map(Self::parse).collect()
+        items.into_iter().map(Self::parse).collect()
     }
 
-    fn parse(word: &str) -> Result<Self, LossError> {
-        match word.split_once(':') {
-            Some((_, "")) => Err(LossError::Malformed(word.into())),
+    fn parse(item: &str) -> Result<Self, LossError> {
+        match item.split_once(':') {
+            Some((_, "")) => Err(LossError::Malformed(item.into())),
             Some(("region", name)) => Ok(Self::Region(name.into())),
             Some(("zone", name)) => Ok(Self::Zone(name.into())),
-            Some(_) => Err(LossError::Malformed(word.into())),
-            None => Ok(Self::Master(word.into())),
+            Some(_) => Err(LossError::Malformed(item.into())),
+            None => Ok(Self::Master(item.into())),
         }
     }
 
+    /// Returns whether this loss includes `member`.
     fn means(&self, member: &Member) -> bool {
         match self {
             Self::Region(name) => member.region == *name,
@@ -110,6 +117,7 @@ impl Loss {
         }
     }
 
+    /// Builds the error for a loss that matches none of `members`. The error lists the valid names.
     fn no_match(&self, members: &[Member]) -> LossError {
         let (kind, name, label): (_, _, fn(&Member) -> &String) = match self {
             Self::Region(name) => ("region", name, |member| &member.region),
@@ -122,7 +130,9 @@ impl Loss {
     }
 }
 
-/// What would happen if all of `losses` came true at once.
+/// Predicts the state of the cluster if all of `losses` happened at once.
+///
+/// Fails with `Empty` if `losses` is empty, and with `NoMatch` if a loss matches no master.
 pub fn forecast(cluster: &Cluster<'_>, losses: &[Loss]) -> Result<Forecast, LossError> {
     if losses.is_empty() {
         return Err(LossError::Nothing);
@@ -135,32 +145,40 @@ pub fn forecast(cluster: &Cluster<'_>, losses: &[Loss]) -> Result<Forecast, Loss
         }
     }
 
+    // Compare the masters that are reachable now with those that would remain.
     let is_lost = |member: &Member| losses.iter().any(|loss| loss.means(member));
-    let answers = |member: &&Member| member.reachable;
-    let before = cluster.outlook(&members.iter().filter(answers).collect::<Vec<_>>());
-    let left: Vec<&Member> =
-        members.iter().filter(answers).filter(|member| !is_lost(member)).collect();
-    let after = cluster.outlook(&left);
+    let is_reachable = |member: &&Member| member.reachable;
+    let before = cluster.outlook(&members.iter().filter(is_reachable).collect::<Vec<_>>());
+    let remaining: Vec<&Member> =
+        members.iter().filter(is_reachable).filter(|member| !is_lost(member)).collect();
+    let after = cluster.outlook(&remaining);
     let leader_lost =
-        cluster.leader.is_none_or(|leader| !left.iter().any(|member| member.id == leader));
+        cluster.leader.is_none_or(|leader| !remaining.iter().any(|member| member.id == leader));
 
-    let names = |wanted: &dyn Fn(&Member) -> bool| {
+    let names_where = |predicate: &dyn Fn(&Member) -> bool| {
         members
             .iter()
-            .filter(|member| wanted(member))
+            .filter(|member| predicate(member))
             .map(|member| member.name.clone())
             .collect::<Vec<_>>()
     };
 
+    // Without a quorum, writes never resume. With one, they pause only for an election.
+    let write_gap_ms = if !after.quorum {
+        None
+    } else if leader_lost {
+        Some(cluster.election_ms(&after))
+    } else {
+        Some((0, 0))
+    };
+
     let voters = members.iter().filter(|member| member.votes).count();
     Ok(Forecast {
-        lost: names(&is_lost),
-        unreachable: names(&|member| !member.reachable && !is_lost(member)),
+        lost: names_where(&is_lost),
+        unreachable: names_where(&|member| !member.reachable && !is_lost(member)),
         voters: figure(voters),
         majority: figure(voters / 2 + 1),
-        write_gap_ms: after
-            .quorum
-            .then(|| if leader_lost { cluster.election_ms(&after) } else { (0, 0) }),
+        write_gap_ms,
         notes: notes(&before, &after, leader_lost, cluster.preferred_region),
         minions_moved: members
             .iter()
@@ -172,24 +190,27 @@ pub fn forecast(cluster: &Cluster<'_>, losses: &[Loss]) -> Result<Forecast, Loss
     })
 }
 
-/// What `losses` mean for files, if a voter that would be left `lags` in them.
+/// Returns a warning for the forecast if some of the voters that remain after `losses` lack
+/// revisions of files, or `None` if none do. `lags` returns whether a master lacks revisions.
 pub fn note_on_files(
     members: &[Member],
     losses: &[Loss],
     lags: impl Fn(MasterId) -> bool,
 ) -> Option<String> {
-    let is_left = |member: &&Member| {
+    let remains = |member: &&Member| {
         member.votes && member.reachable && !losses.iter().any(|loss| loss.means(member))
     };
-    let (lagging, whole): (Vec<&Member>, Vec<&Member>) =
-        members.iter().filter(is_left).partition(|member| lags(member.id));
+    let (lagging, up_to_date): (Vec<&Member>, Vec<&Member>) =
+        members.iter().filter(remains).partition(|member| lags(member.id));
     let names: Vec<&str> = lagging.iter().map(|member| member.name.as_str()).collect();
-    let meaning = match whole.len() {
+    let consequence = match up_to_date.len() {
         0 => "No voter that is left would have every revision".to_owned(),
-        whole => format!("Only {whole} of the voters that are left would have every revision"),
+        up_to_date => {
+            format!("Only {up_to_date} of the voters that are left would have every revision")
+        }
     };
     (!names.is_empty()).then(|| {
-        format!("Lagging in files: {}. {meaning}, and pushes may be refused.", names.join(", "))
+        format!("Lagging in files: {}. {consequence}, and pushes may be refused.", names.join(", "))
     })
 }
 
@@ -197,6 +218,8 @@ fn figure(count: usize) -> u32 {
     cast::saturating::<u32>(count)
 }
 
+/// Returns the forecast's notes for the operator: about a lost quorum, an unpredictable election,
+/// and missing measurements.
 fn notes(
     before: &Outlook,
     after: &Outlook,
@@ -213,14 +236,15 @@ fn notes(
     }
 
     if after.quorum && leader_lost && after.candidates.len() > 1 {
-        let first = "Who is elected first cannot be known: the one whose timer runs out first.";
-        let settled = after.leader.is_some();
-        notes.push(match settled {
+        let election_note =
+            "Who is elected first cannot be known: the one whose timer runs out first.";
+        let has_preferred_leader = after.leader.is_some();
+        notes.push(match has_preferred_leader {
             true => format!(
-                "{first} The region {preferred_region} takes over once it was healthy for the set \
+                "{election_note} The region {preferred_region} takes over once it was healthy for the set \
                  time."
             ),
-            false => first.to_owned(),
+            false => election_note.to_owned(),
         });
     }
 
@@ -234,23 +258,28 @@ fn notes(
 }
 
 impl Cluster<'_> {
-    /// How it is with the masters in `left`.
-    fn outlook(&self, left: &[&Member]) -> Outlook {
+    /// Works out the quorum, the fault tolerance and the possible leaders if only the masters in
+    /// `remaining` are running.
+    fn outlook(&self, remaining: &[&Member]) -> Outlook {
         let voters = self.members.iter().filter(|member| member.votes).count();
         let majority = voters / 2 + 1;
-        let alive: Vec<&Member> = left.iter().copied().filter(|member| member.votes).collect();
+        let alive: Vec<&Member> = remaining.iter().copied().filter(|member| member.votes).collect();
         let quorum = voters > 0 && alive.len() >= majority;
         let candidate = |member: &Member| Candidate {
             name: member.name.clone(),
             region: member.region.clone(),
             commit_us: self.commit_us(member.id, &alive, majority),
         };
-        let mut candidates: Vec<(MasterId, Candidate)> =
-            alive.iter().filter(|_| quorum).map(|member| (member.id, candidate(member))).collect();
 
-        // A surviving leader goes on leading.
-        if let Some(leads) = candidates.iter().position(|(id, _)| self.leader == Some(*id)) {
-            candidates = vec![candidates.swap_remove(leads)];
+        // Every remaining voter could lead, provided that there is a quorum.
+        let mut candidates: Vec<(MasterId, Candidate)> = Vec::new();
+        if quorum {
+            candidates.extend(alive.iter().map(|member| (member.id, candidate(member))));
+        }
+
+        // A leader that survives stays the leader, so it is the only candidate.
+        if let Some(leader_index) = candidates.iter().position(|(id, _)| self.leader == Some(*id)) {
+            candidates = vec![candidates.swap_remove(leader_index)];
         }
 
         let candidates: Vec<Candidate> =
@@ -263,7 +292,8 @@ impl Cluster<'_> {
         }
     }
 
-    /// Who leads in the end: the only one who can, or the fastest of the region that is to.
+    /// Returns the name of the master that will eventually lead: the only candidate, or else the
+    /// fastest one in the preferred region. Returns `None` if that cannot be predicted.
     fn leader_of(&self, candidates: &[Candidate]) -> Option<String> {
         if let [only] = candidates {
             return Some(only.name.clone());
@@ -276,8 +306,9 @@ impl Cluster<'_> {
         fastest.map(|candidate| candidate.name.clone())
     }
 
-    /// Round trips of a commit by `leader`: to the farthest of the nearest voters that make a
-    /// majority with it.
+    /// Estimates the commit latency of `leader` in microseconds, without disk syncs. This is the
+    /// median round trip to the slowest of the nearest `alive` voters that complete a majority.
+    /// Returns `None` if too few links are measured.
     fn commit_us(&self, leader: MasterId, alive: &[&Member], majority: usize) -> Option<u64> {
         let others = alive.iter().filter(|member| member.id != leader);
         let link =
@@ -290,35 +321,34 @@ impl Cluster<'_> {
         }
     }
 
-    /// How long it takes to notice that the leader is gone and to have another one, in
-    /// milliseconds: followers wait for the leader's lease (the longest silence) and for a timer
-    /// that is drawn; then come a round for the vote that is asked for first, one for the vote,
-    /// [`SEARCH_ROUNDS`] at most to find where the logs agree, one for the leader's first entry and
-    /// one for the first write, and one more if that came through another master. A split vote adds
-    /// a draw.
+    /// Estimates the minimum and maximum time from the loss of the leader until writes succeed
+    /// again, in milliseconds.
+    ///
+    /// Followers first wait for the leader's lease, which equals the maximum election timeout, and
+    /// then for a random election timeout. The maximum then adds one round trip each for the
+    /// pre-vote, the vote, the leader's first entry, the first write, and forwarding that write
+    /// from another master. It also adds up to [`SEARCH_ROUNDS`] round trips to find where the logs
+    /// agree. A split vote would add another election timeout.
     fn election_ms(&self, after: &Outlook) -> (u64, u64) {
         let Timing { election_ms_min, election_ms_max, .. } = self.timing;
         let commits = || after.candidates.iter().filter_map(|candidate| candidate.commit_us);
 
-        let near = commits().min().unwrap_or(0);
-        let far = commits().max().unwrap_or(0);
-        let from = election_ms_max + election_ms_min + 2 * near / 1_000;
-        (
-            from,
-            election_ms_max
-                + election_ms_max
-                + (5 + SEARCH_ROUNDS) * far / 1_000
-                + ELECTION_WORK_MS,
-        )
+        let fastest_us = commits().min().unwrap_or(0);
+        let slowest_us = commits().max().unwrap_or(0);
+        let lease_ms = election_ms_max;
+        let min_ms = lease_ms + election_ms_min + 2 * fastest_us / 1_000;
+        let round_trips_ms = (5 + SEARCH_ROUNDS) * slowest_us / 1_000;
+        let max_ms = lease_ms + election_ms_max + round_trips_ms + ELECTION_WORK_MS;
+        (min_ms, max_ms)
     }
 }
 
-/// Round trips in which a new leader finds the end of a follower's log: the Raft core halves the
-/// entries that are kept, some ten thousand, until sixteen are left.
+/// The number of round trips that a new leader needs to find the end of a follower's log. The Raft
+/// core bisects the roughly ten thousand retained entries until sixteen are left.
 const SEARCH_ROUNDS: u64 = 10;
 
-/// What the disks and processors of an election take at most on a machine that is not overloaded,
-/// in milliseconds.
+/// The maximum disk and CPU time of an election on a machine that is not overloaded, in
+/// milliseconds.
 const ELECTION_WORK_MS: u64 = 250;
 
 #[cfg(test)]

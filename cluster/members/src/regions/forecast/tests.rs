@@ -1,28 +1,29 @@
-//! Clusters and what their losses mean.
+//! Tests of the forecast of losing masters, on clusters that span three regions.
 
 use super::*;
 use saltern_wire::profile::Profile;
 
-/// `eu1 eu voter 10, …`: name, region, role, minions; a `!` after the role if it is silent.
+/// Parses a comma-separated list of masters such as `eu1 eu voter 10`: the name, region, role and
+/// number of minions. A `!` after the role marks the master as unreachable.
 fn members(text: &str) -> Vec<Member> {
     let member = |(index, line): (usize, &str)| {
-        let words: Vec<&str> = line.split_whitespace().collect();
+        let fields: Vec<&str> = line.split_whitespace().collect();
         Member {
             id: MasterId(index as u64 + 1),
-            name: words[0].into(),
-            region: words[1].into(),
-            zone: format!("{}-{}", words[1], index + 1),
-            votes: words[2].starts_with("voter"),
-            reachable: !words[2].ends_with('!'),
-            minions: words[3].parse().expect("a number"),
+            name: fields[0].into(),
+            region: fields[1].into(),
+            zone: format!("{}-{}", fields[1], index + 1),
+            votes: fields[2].starts_with("voter"),
+            reachable: !fields[2].ends_with('!'),
+            minions: fields[3].parse().expect("a number"),
         }
     };
     text.split(',').enumerate().map(member).collect()
 }
 
-/// Every pair by the distance of its regions.
+/// Returns a fixed latency for every pair of `members`, which depends only on their regions.
 fn latencies(members: &[Member]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
-    let far = |one: &str, other: &str| match (one.min(other), one.max(other)) {
+    let round_trip_ms = |one: &str, other: &str| match (one.min(other), one.max(other)) {
         ("eu", "us") => 80,
         ("ap", "eu") => 150,
         ("ap", "us") => 220,
@@ -32,15 +33,18 @@ fn latencies(members: &[Member]) -> BTreeMap<(MasterId, MasterId), RoundTrip> {
     let mut latencies = BTreeMap::new();
     for one in members {
         for other in members.iter().filter(|other| other.id > one.id) {
-            let us = far(&one.region, &other.region) * 1_000;
-            latencies
-                .insert(pair(one.id, other.id), RoundTrip { p50_us: us, p99_us: us, count: 100 });
+            let micros = round_trip_ms(&one.region, &other.region) * 1_000;
+            latencies.insert(
+                pair(one.id, other.id),
+                RoundTrip { p50_us: micros, p99_us: micros, count: 100 },
+            );
         }
     }
 
     latencies
 }
 
+/// Forecasts the losses `lose` for the cluster that `text` describes, which uses the `geo` timing.
 fn told(
     text: &str,
     leader: &str,
@@ -102,7 +106,7 @@ fn without_a_majority_nothing_comes_back_by_itself() {
     assert_eq!((forecast.after.candidates.len(), forecast.after.leader), (0, None));
     assert!(forecast.notes[0].contains("recover"), "{:?}", forecast.notes);
 
-    // One is away already: the loss of another one is too much.
+    // One voter is already unreachable, so losing another one loses the quorum.
     let forecast = told("eu1 eu voter 1, us1 us voter 1, ap1 ap voter! 1", "eu1", "", "zone:us-2")
         .expect("known");
     assert_eq!((forecast.before.quorum, forecast.after.quorum), (true, false));
@@ -122,7 +126,7 @@ fn the_region_that_is_to_lead_leads_in_the_end() {
     );
     assert!(forecast.notes[0].contains("The region us takes over"), "{:?}", forecast.notes);
 
-    // The leader was outside of it anyway.
+    // A leader outside the preferred region that is not lost is predicted to stay.
     let forecast = told(FIVE, "eu1", "us", "ap2").expect("known");
     assert_eq!(
         forecast.after.leader.as_deref(),
