@@ -1,12 +1,12 @@
-//! What operators and browsers ask of a master.
+//! A master's HTTP API for operators, and its web UI.
 //!
 //! ```text
-//!   server ─▶ http (who calls? how long may it take?) ─┬─▶ routes      JSON, events, metrics
-//!                                                      └─▶ dashboard   HTML, out of the same handlers
+//!   server ─▶ http (authentication, deadlines) ─┬─▶ routes      JSON, events, metrics
+//!                                               └─▶ dashboard   HTML, from the same handlers
 //! ```
 //!
-//! **It refuses** to decide what a write means: handlers check a request, propose a command, and
-//! report what was applied.
+//! This crate does not decide the effect of a write. Its handlers validate a request, propose a
+//! command, and report the result of applying it.
 
 pub mod dashboard;
 pub mod http;

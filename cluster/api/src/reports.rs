@@ -1,11 +1,11 @@
-//! Drill reports on this master: files that the drill's coordinator sends to every master, so that
-//! operators can read them at any.
+//! Stores drill reports on this master. A drill's coordinator sends its report to every master, so
+//! that operators can read it at any of them.
 //!
-//! **Invariants.** A report is a JSON object under a name that begins with its date; only the
-//! newest are kept. It is no part of the truth: what counts of a drill is its line in the audit
-//! log. A report that a master missed is missing there.
+//! A report is a JSON object with a name that begins with its date. Names that could be paths, and
+//! content that is not a JSON object, are rejected. Only the newest reports are retained.
 //!
-//! **It refuses** names that could be paths, and anything that is not a JSON object.
+//! Reports are not replicated, so a master that missed one does not have it. The authoritative
+//! record of a drill is its entry in the audit log.
 
 use saltern_wire::Value;
 use saltern_wire::api::drills::{REPORT_BYTES_MAX, ReportName, ReportSummary};
@@ -14,16 +14,17 @@ use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The directory in the data directory.
+/// The name of the subdirectory of the data directory that holds the drill reports.
 const DIR: &str = "drills";
 
-/// Reports that are kept: two years of one a week. The oldest goes.
+/// The maximum number of drill reports to retain, enough for two years of weekly drills. The oldest
+/// are removed first.
 const REPORTS_MAX: usize = 100;
 
-/// What a file's name ends with.
+/// The file name suffix of drill reports.
 const SUFFIX: &str = ".json";
 
-/// The reports of one master. Calls block for the disk.
+/// The drill reports on one master's disk. All methods do blocking I/O.
 #[derive(Clone)]
 pub struct Reports {
     disk: Arc<dyn Disk>,
@@ -31,12 +32,15 @@ pub struct Reports {
 }
 
 impl Reports {
-    /// Those in the data directory `home`.
-    pub fn in_dir(disk: Arc<dyn Disk>, home: &Path) -> Self {
-        Self { disk, dir: home.join(DIR) }
+    /// Returns the report store inside the data directory `data_dir`.
+    pub fn in_dir(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
+        Self { disk, dir: data_dir.join(DIR) }
     }
 
-    /// Keeps one, durably; the same name again replaces it.
+    /// Stores `report` durably, replacing any report of the same name. Then removes the oldest
+    /// reports beyond the limit.
+    ///
+    /// Fails if a disk operation fails.
     pub fn keep(&self, name: &ReportName, report: &Value) -> std::io::Result<()> {
         self.disk.make_dir(&self.dir)?;
         self.disk.replace(&self.path(name), &serde_json::to_vec(report)?)?;
@@ -47,7 +51,9 @@ impl Reports {
         Ok(())
     }
 
-    /// One of them.
+    /// Returns the report with this name, or `None` if there is none.
+    ///
+    /// Fails if the file cannot be read or is not valid JSON.
     pub fn read(&self, name: &ReportName) -> std::io::Result<Option<Value>> {
         let Some(bytes) = self.disk.read(&self.path(name), REPORT_BYTES_MAX)? else {
             return Ok(None);
@@ -57,10 +63,12 @@ impl Reports {
             .map_err(|error| Error::new(ErrorKind::InvalidData, error))
     }
 
-    /// What each of the newest says in short, newest first. One that cannot be read is listed with
-    /// its name.
+    /// Returns summaries of the newest `count_max` reports, newest first. An unreadable report is
+    /// listed with only its name.
+    ///
+    /// Fails if the directory cannot be listed.
     pub fn list(&self, count_max: usize) -> std::io::Result<Vec<ReportSummary>> {
-        let short = |name: ReportName| {
+        let summarise = |name: ReportName| {
             let report = self.read(&name).ok().flatten().unwrap_or_default();
             let text = |key: &str| report[key].as_str().map(str::to_owned);
             ReportSummary {
@@ -70,10 +78,11 @@ impl Reports {
                 name,
             }
         };
-        Ok(self.names()?.into_iter().rev().take(count_max).map(short).collect())
+        Ok(self.names()?.into_iter().rev().take(count_max).map(summarise).collect())
     }
 
-    /// Oldest first. Whatever else lies there is none.
+    /// Returns the names of the stored reports, oldest first. Other files in the directory are
+    /// ignored.
     fn names(&self) -> std::io::Result<Vec<ReportName>> {
         let files = self.disk.list(&self.dir)?;
         Ok(files.iter().filter_map(|file| file.strip_suffix(SUFFIX)?.parse().ok()).collect())
@@ -104,6 +113,7 @@ mod tests {
                 .expect("kept");
         }
 
+        // A stray file is ignored, and a corrupt report is listed without details.
         std::fs::write(home.path().join("drills/.hidden"), "x").expect("written");
         std::fs::write(home.path().join("drills/20261124-broken.json"), "{").expect("written");
         let list = reports.list(3).expect("read");

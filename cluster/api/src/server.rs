@@ -1,4 +1,4 @@
-//! Serves the routes and the web page on both listeners.
+//! Serves the API and the web UI on the Unix socket and on the TLS port.
 
 use crate::http::{ConnectionContext, serve_tls, serve_unix};
 use crate::routes::{Api, router};
@@ -13,19 +13,22 @@ use std::time::Duration;
 use tokio::net::{TcpListener, UnixListener};
 use tokio_util::sync::CancellationToken;
 
-/// How often the ZMTP proxy is asked whom it refused.
+/// The interval for collecting the violations that the ZMTP proxy has recorded.
 const VIOLATIONS_EVERY: Duration = Duration::from_secs(1);
 
-/// Serves both listeners in tasks of the node, until it stops. `page` is shown to browsers.
+/// Spawns the tasks that serve the API and the web UI on both listeners, until `node` stops.
+/// `browser_certificate` is the TLS certificate that is presented to browsers.
+///
+/// Fails if no TLS configuration can be built from the master's credentials.
 pub fn serve(
     api: &Arc<Api>,
     unix: UnixListener,
     tcp: TcpListener,
     congestion: Congestion,
-    page: Arc<CertifiedKey>,
+    browser_certificate: Arc<CertifiedKey>,
     node: &Node,
 ) -> Result<(), PkiError> {
-    let tls = Arc::new(tls::page_server(&api.credentials, page)?);
+    let tls = Arc::new(tls::page_server(&api.credentials, browser_certificate)?);
     let router = router(Arc::clone(api), crate::dashboard::router);
     let tasks = node.tasks();
     let stop = node.stopping();
@@ -56,7 +59,11 @@ async fn report_violations(violations: Arc<Violations>, api: Arc<Api>, stop: Can
             () = api.consensus.next_period(VIOLATIONS_EVERY) => {}
         }
         for violation in violations.take().violations {
-            let data = serde_json::json!({ "port": violation.port, "reason": violation.reason, "count": violation.count });
+            let data = serde_json::json!({
+                "port": violation.port,
+                "reason": violation.reason,
+                "count": violation.count,
+            });
             api.rejections().tell("zmtp_proxy", &violation.address.to_string(), data);
         }
     }

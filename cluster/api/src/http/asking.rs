@@ -1,10 +1,10 @@
 //! The client and deadline of the current request, in a task-local so that they need not be passed
 //! down.
 //!
-//! **Invariants.** A request has a deadline from the moment on at which its head was read: the
-//! client's own ([`DEADLINE_HEADER`]), or [`REQUEST_TIMEOUT`]. After it, no proposal is written and
-//! no read begins. A write that times out without a result from its handler is *unknown*, never
-//! refused.
+//! A request's deadline starts when its headers have been read. Its length is the client's own
+//! value ([`DEADLINE_HEADER`]), or else [`REQUEST_TIMEOUT`]. After the deadline, no proposal is
+//! written and no read begins. If a write times out before its handler has a result, its outcome is
+//! reported as *unknown*, never as refused.
 
 use super::error::HttpError;
 use super::serve::REQUEST_TIMEOUT;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How much longer than its deadline a request is waited for, so that its handler can report the
+/// The extra time that a request may run after its deadline, so that its handler can report the
 /// outcome.
 const GRACE: Duration = Duration::from_millis(250);
 
@@ -28,73 +28,78 @@ tokio::task_local! {
     static ASKING: Asking;
 }
 
-/// One request under way.
+/// The context of the API request that is being served: its client and its deadline.
 #[derive(Debug, Clone)]
 pub struct Asking {
-    /// Who asks.
+    /// The client that sent the request.
     pub client: Client,
-    /// When it no longer waits, by this master's monotonic clock.
+    /// The time at which the client stops waiting, on this master's monotonic clock.
     pub deadline: Duration,
-    /// Whether a majority confirmed, after it was asked, that what it is shown is current.
+    /// Whether a majority has confirmed, since the request arrived, that this master's data is
+    /// current.
     confirmed: Arc<AtomicBool>,
 }
 
 impl Asking {
-    /// A request of `client` that waits until `deadline`, not yet confirmed by a majority.
+    /// Creates the context for a request of `client` that no majority has confirmed yet.
     fn new(client: Client, deadline: Duration) -> Self {
         Self { client, deadline, confirmed: Arc::default() }
     }
 
-    /// A majority confirmed that this master's copy is current.
+    /// Records that a majority has confirmed, during this request, that this master's data is
+    /// current.
     pub fn confirm(&self) {
         self.confirmed.store(true, Ordering::Relaxed);
     }
 
-    /// Whether one did.
+    /// Returns whether a majority has confirmed, during this request, that this master's data is
+    /// current.
     pub fn is_confirmed(&self) -> bool {
         self.confirmed.load(Ordering::Relaxed)
     }
 }
 
-/// The request that is being served here; `None` outside of one.
+/// Returns the context of the request that the current task is serving, or `None` outside a
+/// request.
 pub fn asking() -> Option<Asking> {
     ASKING.try_with(Clone::clone).ok()
 }
 
-/// What deadlines are measured with, and told to when one has passed.
+/// The state of the middleware that enforces request deadlines.
 #[derive(Clone)]
 pub struct Patience {
     /// This master's clock.
     pub clock: Arc<dyn Clock>,
-    /// Counts what ran out of time.
+    /// The log in which timed-out requests are counted.
     pub rejections: Arc<RejectionLog>,
 }
 
-/// Gives a request its deadline and ends it when that has passed. Not for streams, which take as
-/// long as they are watched.
-pub async fn deadline(State(patience): State<Patience>, request: Request, next: Next) -> Response {
-    let within = match wanted(request.headers()) {
-        Ok(within) => within,
-        Err(refusal) => return refusal.into_response(),
+/// Runs a request with a deadline, as axum middleware, and responds with a timeout error if the
+/// handler exceeds it. Do not use it for streams, which last as long as the client watches.
+pub async fn deadline(State(state): State<Patience>, request: Request, next: Next) -> Response {
+    let timeout = match wanted(request.headers()) {
+        Ok(timeout) => timeout,
+        Err(error) => return error.into_response(),
     };
     let client = request.extensions().get::<Client>().cloned().unwrap_or(Client::Unknown);
 
-    let reads = request.method() == Method::GET;
-    let deadline = patience.clock.monotonic() + within;
+    let is_read = request.method() == Method::GET;
+    let deadline = state.clock.monotonic() + timeout;
     let work = ASKING.scope(Asking::new(client, deadline), next.run(request));
-    match tokio::time::timeout(within + GRACE, work).await {
+    match tokio::time::timeout(timeout + GRACE, work).await {
         Ok(response) => response,
         Err(_) => {
-            patience.rejections.expire(Queue::Api);
-            late(within, reads).into_response()
+            state.rejections.expire(Queue::Api);
+            late(timeout, is_read).into_response()
         }
     }
 }
 
-/// What a request that ran out of time has come to.
-pub fn late(within: Duration, reads: bool) -> HttpError {
-    let ms = within.as_millis();
-    if reads {
+/// Returns the error for a request that did not finish within `timeout`. A read gets `Busy`. A
+/// write gets `Unknown`, because it may still be committed.
+pub fn late(timeout: Duration, is_read: bool) -> HttpError {
+    let ms = timeout.as_millis();
+    if is_read {
         let message = format!(
             "no answer within {ms} ms: ask again, give it more time, or ask another master"
         );
@@ -107,7 +112,8 @@ pub fn late(within: Duration, reads: bool) -> HttpError {
     HttpError::new(ApiErrorCode::Unknown, message)
 }
 
-/// How long the client waits.
+/// Returns the timeout from the client's deadline header, capped at `REQUEST_TIMEOUT`, which is
+/// also the default. Fails if the header is not a positive number of milliseconds.
 fn wanted(headers: &HeaderMap) -> Result<Duration, HttpError> {
     let Some(value) = headers.get(DEADLINE_HEADER) else { return Ok(REQUEST_TIMEOUT) };
     let text = value.to_str().unwrap_or("(not text)");
@@ -127,19 +133,22 @@ mod tests {
     #[tokio::test]
     async fn what_a_majority_confirmed_for_a_request_is_known_to_its_handler_and_to_no_other_request()
      {
-        let served = |confirm: bool| {
+        let serve_request = |confirm: bool| {
             ASKING.scope(Asking::new(Client::Unknown, Duration::from_secs(1)), async move {
-                // The answer is made on another thread, which has no task.
-                let held = asking().expect("a request is served");
+                // Read the flag from a clone on another thread, as handlers do. The task-local is
+                // not available there.
+                let context = asking().expect("a request is served");
                 if confirm {
                     asking().expect("the same one").confirm();
                 }
-                std::thread::spawn(move || held.is_confirmed()).join().expect("it does not panic")
+                std::thread::spawn(move || context.is_confirmed())
+                    .join()
+                    .expect("it does not panic")
             })
         };
 
-        assert!(served(true).await);
-        assert!(!served(false).await);
+        assert!(serve_request(true).await);
+        assert!(!serve_request(false).await);
         assert!(asking().is_none(), "nothing is asked outside of a request");
     }
 }

@@ -1,22 +1,22 @@
 //! Authentication and authorisation of callers.
 //!
-//! | came by | is |
+//! | The request arrives | The caller is |
 //! |---|---|
-//! | unix socket, as root or as the master's own user | admin, by the name of that user |
-//! | either listener, with a token of the truth (`slt_…`) | what that token's grant says, by its name |
-//! | either listener, with this master's bootstrap token (`api_token_file`) | admin, by the name `token` |
-//! | anything else | anonymous: the open paths only; answered with a failure of code `denied` |
+//! | on the Unix socket, from root or the master's own user | an admin, named after that user |
+//! | with an API token of the cluster (`slt_…`) | the token's name, with the token's grant |
+//! | with this master's bootstrap token (`api_token_file`) | an admin named `token` |
+//! | in any other way | anonymous, and gets `denied` except on the unauthenticated paths |
 //!
-//! What a handler asks for is [`Operator`]: the name, the role and the token of the caller. The
-//! role needed by a path stands where the path stands ([`crate::routes::router`]); one that is too
-//! small is answered `forbidden`. What an operator's patterns allow is decided by the truth, from
-//! the [`Actor`] that goes with every command.
+//! Tokens work on both listeners. A handler receives the caller as an [`Operator`], with a name, a
+//! role and a token id. The role that a route requires is declared next to the route
+//! ([`crate::routes::router`]), and a caller with a lesser role gets `forbidden`. The state machine
+//! checks the token's patterns, using the [`Actor`] that accompanies every command.
 //!
-//! A token is sent as a bearer token, or proved for one TLS connection
-//! ([`saltern_wire::access::proof`]).
+//! A client either sends its token as a bearer token, or proves that it has the token for one TLS
+//! connection ([`saltern_wire::access::proof`]).
 //!
-//! Secrets are compared in constant time, and a wrong token is refused even for root: a token
-//! overrides the socket's user.
+//! Secrets are compared in constant time. A token overrides the socket's user, so a wrong token is
+//! refused even for root.
 
 use super::error::HttpError;
 use super::rate::Rates;
@@ -39,80 +39,89 @@ use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
-/// The name of a caller that shows this master's bootstrap token.
+/// The operator name of a caller that presents this master's bootstrap token.
 const BOOTSTRAP_NAME: &str = "token";
 
-/// How long a majority is asked whether a token that is not known here was just made elsewhere.
+/// The maximum time to wait for this master to catch up with the log when it sees an unknown token.
+/// The token may just have been created on another master.
 const LOOK_AGAIN_WITHIN: Duration = Duration::from_secs(1);
 
-/// How often a stream looks whether the token that opened it is still good.
+/// The interval at which an open stream checks that its token is still valid.
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 
-/// How many such questions wait at one time: guessing tokens costs the group nothing beyond it.
+/// The maximum number of requests with unknown tokens that may wait for a catch-up at the same
+/// time. This bounds the load that token guessing puts on the Raft group.
 const LOOKS_MAX: usize = 2;
 
-/// The listener that a request came by; put into every request by the connection it came on.
+/// The origin of a request: the listener and the peer. The connection adds it to each request's
+/// extensions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Caller {
-    /// By the unix socket, from a process of this user, as the kernel says.
+    /// A local process on the Unix socket.
     Local {
-        /// Its user id.
+        /// The process's user id, as reported by the kernel.
         uid: u32,
     },
-    /// By TLS.
+    /// A client on the TLS port.
     Remote {
-        /// Where from.
+        /// The client's address.
         peer: SocketAddr,
     },
 }
 
-/// Who is behind an authorised request.
+/// The authenticated caller of an API request, with its permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operator {
-    /// Its name, for audit: of the token, of a user of this machine (`uid N` if that has none), or
-    /// `token`.
+    /// The name for the audit log. It is the API token's name, a local user's name (`uid N` if the
+    /// user has none), or `token` for the bootstrap token.
     pub name: String,
-    /// What it may, in general.
+    /// The role, which determines the kinds of request that the operator may make.
     pub role: Role,
-    /// The token of the truth that it showed.
+    /// The id of the API token that the operator presented. It is `None` for a local user and for
+    /// the bootstrap token.
     pub token: Option<TokenId>,
-    /// Whose data it may read.
+    /// The minions whose data the operator may read.
     pub sight: Sight,
 }
 
 impl Operator {
-    /// An operator for whom this master itself vouches.
+    /// Returns an unrestricted admin without an API token. It represents a caller that this master
+    /// trusts on its own: a privileged local user, or a holder of the bootstrap token.
     pub fn vouched(name: impl Into<String>) -> Self {
         Self { name: name.into(), role: Role::Admin, token: None, sight: Sight::default() }
     }
 
-    /// As it goes with a command into the truth.
+    /// Returns this operator's identity in the form that accompanies a command in the log.
     pub fn actor(&self) -> Actor {
         Actor { name: self.name.clone(), role: self.role, token: self.token }
     }
 
-    /// Refuses it if it has less than the role `needs`.
-    pub fn require(&self, needs: Role) -> Result<(), HttpError> {
+    /// Checks that the operator has at least the role `required`.
+    ///
+    /// Fails with `Forbidden` if it does not.
+    pub fn require(&self, required: Role) -> Result<(), HttpError> {
         let grant = Grant::of(self.role);
         grant
-            .require(&self.name, needs)
+            .require(&self.name, required)
             .map_err(|denied| HttpError::new(ApiErrorCode::Forbidden, denied.to_string()))
     }
 }
 
-/// Lets operators through. Cloning is cheap.
+/// Authenticates API requests and optionally limits their rate. It is cheap to clone.
 #[derive(Clone)]
 pub struct Authenticator {
+    /// This master's bootstrap token, if it has one.
     token: Option<Arc<Zeroizing<String>>>,
     own_uid: u32,
     replica: Option<Arc<dyn Replica>>,
+    /// The permits for catching up with the log because of an unknown token.
     looks: Arc<Semaphore>,
     rates: Option<Arc<Rates>>,
 }
 
 impl Authenticator {
-    /// Accepts the bootstrap token `token`, if there is one, and processes of root and of
-    /// `own_uid`.
+    /// Creates an authenticator that accepts the bootstrap token `token`, if there is one, and
+    /// local processes of root and of the user `own_uid`.
     pub fn new(token: Option<Zeroizing<String>>, own_uid: u32) -> Self {
         Self {
             token: token.map(Arc::new),
@@ -123,17 +132,18 @@ impl Authenticator {
         }
     }
 
-    /// Also accepts the tokens of this truth.
+    /// Makes the authenticator also accept the API tokens in the tables of `replica`.
     pub fn over(self, replica: Arc<dyn Replica>) -> Self {
         Self { replica: Some(replica), ..self }
     }
 
-    /// Also limits the rate of requests over the network.
+    /// Makes the authenticator also limit the rate of requests that arrive over the network.
     pub fn paced(self, clock: Arc<dyn Clock>) -> Self {
         Self { rates: Some(Arc::new(Rates::new(clock))), ..self }
     }
 
-    /// Authenticates one request and applies the rate limit.
+    /// Authenticates a request by a token proof, a bearer token or the socket's user, and applies
+    /// the rate limits. `binding` identifies the TLS connection that a proof must be made for.
     async fn admit_paced(
         &self,
         caller: Option<Caller>,
@@ -142,13 +152,15 @@ impl Authenticator {
     ) -> Result<Operator, HttpError> {
         let proof = headers
             .get(header::AUTHORIZATION)
-            .and_then(|shown| TokenProof::parse(shown.to_str().ok()?));
+            .and_then(|value| TokenProof::parse(value.to_str().ok()?));
         let admitted = match proof.zip(binding) {
             Some((proof, binding)) => self.identify_proven(&proof, &binding).await,
             None => self.admit(caller, headers).await,
         };
+
+        // Failed attempts and authenticated requests count against separate limits.
         let Some(rates) = &self.rates else { return admitted };
-        let operator = admitted.map_err(|refusal| rates.deny(caller, refusal))?;
+        let operator = admitted.map_err(|error| rates.deny(caller, error))?;
         let limit =
             |replica: &Arc<dyn Replica>| replica.tables().settings().api_requests_per_second;
         if matches!(caller, Some(Caller::Remote { .. })) {
@@ -158,14 +170,18 @@ impl Authenticator {
         Ok(operator)
     }
 
-    /// Decides about one request.
+    /// Authenticates a request by its bearer token or, if it has none, by the user on the Unix
+    /// socket.
+    ///
+    /// Fails with `Denied` if the token is invalid, or if there is no token and the caller is not a
+    /// local process of root or of the master's user.
     pub async fn admit(
         &self,
         caller: Option<Caller>,
         headers: &HeaderMap,
     ) -> Result<Operator, HttpError> {
-        if let Some(shown) = headers.get(header::AUTHORIZATION) {
-            let Some(text) = bearer(shown.as_bytes()) else {
+        if let Some(value) = headers.get(header::AUTHORIZATION) {
+            let Some(text) = bearer(value.as_bytes()) else {
                 return Err(denied(
                     "the header Authorization is not `Bearer TOKEN`: send a token, or leave it out",
                 ));
@@ -189,11 +205,13 @@ impl Authenticator {
         }
     }
 
-    /// Who shows the token `text`. One that was made at another master a moment ago is looked for
-    /// again.
+    /// Returns the operator that the bearer token `text` belongs to. If the token is unknown, first
+    /// catches up with the log, because another master may just have created it.
+    ///
+    /// Fails with `Denied` if the token is malformed, unknown, revoked or expired.
     pub async fn identify(&self, text: &[u8]) -> Result<Operator, HttpError> {
-        if let Some(own) = &self.token
-            && bool::from(text.ct_eq(own.as_bytes()))
+        if let Some(bootstrap_token) = &self.token
+            && bool::from(text.ct_eq(bootstrap_token.as_bytes()))
         {
             return Ok(Operator::vouched(BOOTSTRAP_NAME));
         }
@@ -204,13 +222,18 @@ impl Authenticator {
         self.held(token.id, |key| token.public_key().0.ct_eq(&key.0).into())
     }
 
-    /// Who proves a token on the connection with this `binding`.
+    /// Returns the operator whose token `proof` proves, for the TLS connection with this `binding`.
+    /// Fails with `Denied` if the proof matches no valid token.
     async fn identify_proven(
         &self,
         proof: &TokenProof,
         binding: &ChannelBinding,
     ) -> Result<Operator, HttpError> {
-        if self.token.as_ref().is_some_and(|own| proof.proves(&public_key_of(own), binding)) {
+        if self
+            .token
+            .as_ref()
+            .is_some_and(|bootstrap_token| proof.proves(&public_key_of(bootstrap_token), binding))
+        {
             return Ok(Operator::vouched(BOOTSTRAP_NAME));
         }
         let id = proof.id.ok_or_else(wrong)?;
@@ -218,25 +241,28 @@ impl Authenticator {
         self.held(id, |key| proof.proves(key, binding))
     }
 
-    /// Asks a majority if the token `id` is not known here.
+    /// Catches up with the committed log if the token `id` is not in this master's tables. Does
+    /// nothing if too many requests are already waiting for that.
     async fn catch_up(&self, id: TokenId) {
         if let Some(replica) = &self.replica
             && replica.tables().token(id).is_none()
-            && let Ok(_look) = self.looks.try_acquire()
+            && let Ok(_permit) = self.looks.try_acquire()
         {
-            // Whatever comes of it, what is known here decides.
+            // Ignore errors. The local tables decide in any case.
             let _ = replica.confirm(LOOK_AGAIN_WITHIN).await;
         }
     }
 
-    /// Whether an admitted operator still has access, and with which role: its token may have
-    /// expired or been revoked since.
+    /// Checks that an authenticated operator still has access, and returns its current role and
+    /// scope.
+    ///
+    /// Fails with `Denied` if its token has expired or was revoked since.
     pub fn renew(&self, operator: &Operator) -> Result<Operator, HttpError> {
         operator.token.map_or_else(|| Ok(operator.clone()), |id| self.held(id, |_| true))
     }
 
-    /// Waits until an admitted operator loses access; for ever, if this master itself vouches for
-    /// it.
+    /// Waits until the operator's token expires or is revoked. Never returns for an operator
+    /// without an API token.
     pub async fn until_ended(&self, operator: Operator) {
         if operator.token.is_none() {
             std::future::pending::<()>().await;
@@ -246,21 +272,25 @@ impl Authenticator {
         }
     }
 
-    /// The owner of the token `id`, if what the caller showed `fits` its public key.
+    /// Returns the operator for the API token `id`. `is_authentic` checks the caller's secret or
+    /// proof against the token's public key.
+    ///
+    /// Fails with `Denied` if the token is unknown or expired, or if that check fails.
     fn held(
         &self,
         id: TokenId,
-        fits: impl FnOnce(&PublicKey) -> bool,
+        is_authentic: impl FnOnce(&PublicKey) -> bool,
     ) -> Result<Operator, HttpError> {
         let Some(replica) = &self.replica else { return Err(unknown(id)) };
-        let Some(held) = replica.tables().token(id) else { return Err(unknown(id)) };
-        if !fits(&held.public_key) {
+        let Some(stored) = replica.tables().token(id) else { return Err(unknown(id)) };
+        if !is_authentic(&stored.public_key) {
             return Err(unknown(id));
         }
 
-        let record = held.record;
+        let record = stored.record;
 
-        // The newest of what is known of time: an idle truth stands still, and this master may lag.
+        // Use the later of two times. The tables' time stands still while the cluster is idle, and
+        // this master's own estimate may lag.
         if replica.now().max(replica.tables().time()) >= record.expires {
             let message = format!(
                 "the token {id} ({}) ended at {}: ask an admin for another one",
@@ -282,6 +312,7 @@ fn denied(message: impl Into<String>) -> HttpError {
     HttpError::new(ApiErrorCode::Denied, message)
 }
 
+/// Returns the error for a token that is neither the bootstrap token nor a well-formed API token.
 fn wrong() -> HttpError {
     denied(
         "the bearer token is wrong: use one of `saltern token create`, \
@@ -289,20 +320,23 @@ fn wrong() -> HttpError {
     )
 }
 
-/// The same whether there is no such token, or its secret is another one.
+/// Returns the error for an API token that does not exist or has the wrong secret. Callers cannot
+/// tell the two cases apart.
 fn unknown(id: TokenId) -> HttpError {
     denied(format!(
         "the bearer token {id} is unknown, was revoked or has ended: ask an admin for another one"
     ))
 }
 
-/// What stands behind `Bearer `.
+/// Returns the token from an `Authorization: Bearer …` header value, or `None` for any other
+/// scheme.
 fn bearer(authorization: &[u8]) -> Option<&[u8]> {
-    let (scheme, shown) = authorization.split_at_checked(b"Bearer ".len())?;
-    scheme.eq_ignore_ascii_case(b"Bearer ").then_some(shown)
+    let (scheme, value) = authorization.split_at_checked(b"Bearer ".len())?;
+    scheme.eq_ignore_ascii_case(b"Bearer ").then_some(value)
 }
 
-/// Puts the [`Operator`] into the request, or refuses it.
+/// Authenticates a request, as axum middleware. Adds the [`Operator`] to the request's extensions,
+/// or responds with the error.
 pub async fn authorise(
     State(authenticator): State<Authenticator>,
     mut request: Request,
@@ -315,7 +349,7 @@ pub async fn authorise(
             request.extensions_mut().insert(operator);
             next.run(request).await
         }
-        // A rate-limited client must not fill the log as well.
+        // Do not log rate-limited requests, or a client could flood the log.
         Err(refusal) if refusal.0.code == ApiErrorCode::Busy => refusal.into_response(),
         Err(refusal) => {
             tracing::warn!(
@@ -329,7 +363,8 @@ pub async fn authorise(
     }
 }
 
-/// Refuses a caller with less than the role that is needed, and notes that it tried.
+/// Rejects a request whose operator lacks the required role, as axum middleware. The rejection is
+/// recorded in the audit log.
 pub async fn require(
     State((needs, consensus)): State<(Role, Consensus)>,
     Extension(operator): Extension<Operator>,
@@ -350,15 +385,16 @@ pub async fn require(
     }
 }
 
-/// The name of a user of this machine, from `/etc/passwd`; `uid N` if it is not there.
+/// Returns the name of the local user `uid` from `/etc/passwd`, or `uid N` if the user is not
+/// listed.
 fn user_name(uid: u32) -> String {
-    let named = |line: &str| {
+    let name_if_matching = |line: &str| {
         let mut fields = line.split(':');
         let name = fields.next()?;
         (fields.nth(1)? == uid.to_string()).then(|| name.to_owned())
     };
     let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    passwd.lines().find_map(named).unwrap_or_else(|| format!("uid {uid}"))
+    passwd.lines().find_map(name_if_matching).unwrap_or_else(|| format!("uid {uid}"))
 }
 
 #[cfg(test)]
@@ -372,6 +408,8 @@ mod tests {
         ApiToken::from_random([7; 40])
     }
 
+    /// Creates the test token on `master`, with the name `ci` and a lifetime of `ttl_ms`
+    /// milliseconds.
     fn make(master: &MemoryReplica, grant: Grant, ttl_ms: u64) {
         let id = token().id;
         let public_key = token().public_key();
@@ -399,41 +437,48 @@ mod tests {
             "it does not exist yet"
         );
 
-        // This master has not applied it: it asks a majority before it says that there is none.
+        // Hold the second master back from applying the token. It must catch up before it rejects a
+        // token as unknown.
         masters[1].hold();
         make(&masters[0], Grant::viewer(), 1_000_000);
-        let who = ask(&authenticator, &text).await.expect("it was made");
+        let operator = ask(&authenticator, &text).await.expect("it was made");
         assert_eq!(
-            (who.name.as_str(), who.role, who.token),
+            (operator.name.as_str(), operator.role, operator.token),
             ("ci", Role::Viewer, Some(token().id))
         );
-        assert_eq!(authenticator.renew(&who), Ok(who.clone()));
+        assert_eq!(authenticator.renew(&operator), Ok(operator.clone()));
 
-        for stays in [who.clone(), Operator::vouched("root")] {
-            let ended =
-                tokio::time::timeout(Duration::from_millis(50), authenticator.until_ended(stays))
-                    .await;
+        // Access does not end for a valid token, or for a local admin.
+        for valid_operator in [operator.clone(), Operator::vouched("root")] {
+            let ended = tokio::time::timeout(
+                Duration::from_millis(50),
+                authenticator.until_ended(valid_operator),
+            )
+            .await;
             assert!(ended.is_err(), "a stream goes on as long as its token is good");
         }
 
-        let other = format!("{}0", &text[..text.len() - 1]);
-        assert_ne!(other, text);
-        for wrong in [other.as_str(), "slt_", &text[1..], &token().id.to_string()] {
+        // Altered and partial tokens are rejected.
+        let altered = format!("{}0", &text[..text.len() - 1]);
+        assert_ne!(altered, text);
+        for wrong in [altered.as_str(), "slt_", &text[1..], &token().id.to_string()] {
             assert_eq!(ask(&authenticator, wrong).await, Err(ApiErrorCode::Denied), "{wrong}");
         }
 
-        let forbidden = who.require(Role::Admin).expect_err("it looks");
+        // The token grants only its own role.
+        let forbidden = operator.require(Role::Admin).expect_err("it looks");
         assert_eq!(forbidden.0.code, ApiErrorCode::Forbidden);
         assert!(forbidden.0.message.contains("ci has the role viewer"), "{forbidden:?}");
-        assert_eq!(who.require(Role::Viewer), Ok(()));
+        assert_eq!(operator.require(Role::Viewer), Ok(()));
 
+        // Revoking the token ends new requests, sessions and streams.
         masters[0]
             .apply(Command::Access(AccessCommand::Revoke { id: token().id }), None)
             .applied
             .expect("revoked");
         assert_eq!(ask(&authenticator, &text).await, Err(ApiErrorCode::Denied));
-        assert!(authenticator.renew(&who).is_err(), "a session ends with its token");
-        tokio::time::timeout(Duration::from_secs(60), authenticator.until_ended(who))
+        assert!(authenticator.renew(&operator).is_err(), "a session ends with its token");
+        tokio::time::timeout(Duration::from_secs(60), authenticator.until_ended(operator))
             .await
             .expect("so does a stream");
     }

@@ -11,18 +11,20 @@ use axum::response::{IntoResponse, Response};
 use saltern_wire::api::{ApiErrorCode, CA_HEADER};
 use saltern_wire::crypto::Fingerprint;
 
-/// Lets a request through unless it names CAs and `own`, the fingerprint of this cluster's CA, is
-/// not among them.
+/// Rejects a request that is meant for another cluster, as axum middleware. `own` is the
+/// fingerprint of this cluster's CA. A request passes if its CA header lists `own`, or if it has no
+/// such header.
 pub async fn require_own_ca(
     State(own): State<Fingerprint>,
     request: Request,
     next: Next,
 ) -> Response {
     if let Some(header) = request.headers().get(CA_HEADER) {
-        let mut named = header.to_str().unwrap_or_default().split(',');
-        if !named.any(|fingerprint| {
-            fingerprint.trim().parse::<Fingerprint>().is_ok_and(|named| named == own)
-        }) {
+        let fingerprints = header.to_str().unwrap_or_default();
+        let lists_own_ca = fingerprints
+            .split(',')
+            .any(|text| text.trim().parse::<Fingerprint>().is_ok_and(|listed| listed == own));
+        if !lists_own_ca {
             let message = format!(
                 "this master belongs to another cluster, whose CA has the fingerprint {own}: \
                  check --server, and --ca-fingerprint or --ca-file"

@@ -1,19 +1,22 @@
-//! Every way in which a request fails, as the one body that clients read.
+//! Converts every failure of a request into the one JSON error body that clients parse.
 
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use saltern_wire::api::{ApiError, ApiErrorBody, ApiErrorCode};
 
-/// When a client may retry after it hit a rate limit or a busy master.
+/// The value of the `Retry-After` header: the seconds that a client should wait after hitting a
+/// rate limit or a busy master.
 const RETRY_AFTER_SECONDS: &str = "1";
 
-/// A request that was not carried out.
+/// An API error that a handler returns. It becomes an HTTP response with the matching status and a
+/// JSON body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpError(pub ApiError);
 
 impl HttpError {
-    /// From a code and a sentence that names the value and the remedy.
+    /// Creates an error from a code and a message. The message should name the offending value and
+    /// the remedy.
     pub fn new(code: ApiErrorCode, message: impl Into<String>) -> Self {
         Self(ApiError::new(code, message))
     }

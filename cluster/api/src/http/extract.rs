@@ -1,4 +1,5 @@
-//! What handlers take out of a request, checked: a JSON body, query parameters, a part of the path.
+//! Axum extractors for a JSON body, query parameters and a path parameter. Invalid input is
+//! rejected with the API's own error body.
 
 use super::error::HttpError;
 use axum::extract::{FromRequest, FromRequestParts, Request};
@@ -7,7 +8,8 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::limits::API_BODY_BYTES_MAX;
 use serde::de::DeserializeOwned;
 
-/// A JSON body of at most [`API_BODY_BYTES_MAX`].
+/// An extractor that parses the request body as JSON. It rejects bodies of more than
+/// [`API_BODY_BYTES_MAX`] bytes.
 pub struct JsonBody<T>(pub T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
@@ -34,7 +36,8 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     }
 }
 
-/// Query parameters.
+/// An extractor that parses the query string into `T`, and rejects an invalid one with an API
+/// error.
 pub struct Query<T>(pub T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
@@ -42,25 +45,25 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, HttpError> {
         let parsed = axum::extract::Query::<T>::try_from_uri(&parts.uri);
-        let refuse = |error: axum::extract::rejection::QueryRejection| {
+        let to_error = |error: axum::extract::rejection::QueryRejection| {
             HttpError::new(
                 ApiErrorCode::Invalid,
                 format!("the query is not what it should be: {}", error.body_text()),
             )
         };
-        parsed.map(|query| Self(query.0)).map_err(refuse)
+        parsed.map(|query| Self(query.0)).map_err(to_error)
     }
 }
 
-/// The one variable part of a path.
+/// An extractor for the single variable segment of a route's path.
 pub struct PathPart(pub String);
 
 impl<S: Send + Sync> FromRequestParts<S> for PathPart {
     type Rejection = HttpError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
-        let taken = axum::extract::Path::<String>::from_request_parts(parts, state).await;
-        taken
+        let extracted = axum::extract::Path::<String>::from_request_parts(parts, state).await;
+        extracted
             .map(|path| Self(path.0))
             .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.body_text()))
     }

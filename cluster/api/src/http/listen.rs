@@ -1,4 +1,4 @@
-//! Opens the two listeners, each with one clear line when that is impossible.
+//! Opens the API's TCP and Unix listeners. Each failure has a one-line message for the operator.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -6,63 +6,71 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixStream};
 
-/// Connections that the kernel holds before they are accepted. Operators are few; a herd of scripts
-/// fits.
+/// The number of connections that the kernel queues until they are accepted. Operators are few, and
+/// this leaves room for a burst of scripts.
 const BACKLOG: u32 = 1024;
 
-/// Why nothing listens.
+/// The reason why an API listener could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// The port is taken, or the address is not this machine's.
+    /// The TCP port is in use, or the address does not belong to this machine.
     #[error(
         "cannot listen on {address} for the API: {source}; choose another api_port or interface"
     )]
     Tcp {
-        /// Which address.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// What the system said.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// Another process serves the socket.
+    /// Another process is listening on the Unix socket.
     #[error("{path} is served by another process: stop it, or choose another socket")]
     SocketTaken {
-        /// Which path.
+        /// The path of the socket.
         path: PathBuf,
     },
-    /// There is something else in its place.
+    /// A file that is not a socket exists at the socket's path.
     #[error("{path} exists and is no socket: move it away, or choose another socket")]
     NotASocket {
-        /// Which path.
+        /// The path of the socket.
         path: PathBuf,
     },
-    /// The socket cannot be made.
+    /// The Unix socket could not be created.
     #[error("cannot make the socket {path}: {source}")]
     Socket {
-        /// Which path.
+        /// The path of the socket.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
 }
 
-/// Listens for TLS. The port may be rebound at once after a restart.
+/// Opens the TCP listener for the HTTPS API. Sets `SO_REUSEADDR`, so that the port can be bound
+/// again right after a restart.
+///
+/// Fails with `Tcp` if the address is in use or not available.
 pub fn bind_tcp(address: SocketAddr) -> Result<TcpListener, ListenError> {
-    let refuse = |source| ListenError::Tcp { address, source };
+    let to_error = |source| ListenError::Tcp { address, source };
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }
-        .map_err(refuse)?;
-    socket.set_reuseaddr(true).map_err(refuse)?;
-    socket.bind(address).map_err(refuse)?;
-    socket.listen(BACKLOG).map_err(refuse)
+        .map_err(to_error)?;
+    socket.set_reuseaddr(true).map_err(to_error)?;
+    socket.bind(address).map_err(to_error)?;
+    socket.listen(BACKLOG).map_err(to_error)
 }
 
-/// Makes the unix socket, replacing a file that a dead process left. Any local user may connect:
-/// access is decided from the peer credentials, so a user without it gets an explanation.
+/// Creates the API's Unix socket at `path`, replacing a socket file that a dead process left
+/// behind. Any local user may connect. Access is decided from the peer credentials, so that an
+/// unauthorised user gets an explanation.
+///
+/// Fails with `SocketTaken` if another process listens at `path`, with `NotASocket` if another kind
+/// of file is there, and with `Socket` on any other I/O error.
 pub async fn bind_unix(path: &Path) -> Result<UnixListener, ListenError> {
-    let refuse = |source| ListenError::Socket { path: path.into(), source };
+    let to_error = |source| ListenError::Socket { path: path.into(), source };
     if let Some(dir) = path.parent() {
-        std::fs::create_dir_all(dir).map_err(refuse)?;
+        std::fs::create_dir_all(dir).map_err(to_error)?;
     }
 
+    // Remove an existing socket file only if nothing accepts connections on it.
     match std::fs::symlink_metadata(path) {
         Ok(metadata) if !metadata.file_type().is_socket() => {
             return Err(ListenError::NotASocket { path: path.into() });
@@ -73,17 +81,19 @@ pub async fn bind_unix(path: &Path) -> Result<UnixListener, ListenError> {
                 if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound) =>
             {
                 match std::fs::remove_file(path) {
-                    Err(error) if error.kind() != ErrorKind::NotFound => return Err(refuse(error)),
+                    Err(error) if error.kind() != ErrorKind::NotFound => {
+                        return Err(to_error(error));
+                    }
                     Ok(()) | Err(_) => {}
                 }
             }
-            Err(error) => return Err(refuse(error)),
+            Err(error) => return Err(to_error(error)),
         },
         Err(error) if error.kind() == ErrorKind::NotFound => {}
-        Err(error) => return Err(refuse(error)),
+        Err(error) => return Err(to_error(error)),
     }
 
-    let listener = UnixListener::bind(path).map_err(refuse)?;
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o666)).map_err(refuse)?;
+    let listener = UnixListener::bind(path).map_err(to_error)?;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o666)).map_err(to_error)?;
     Ok(listener)
 }

@@ -1,21 +1,25 @@
-//! The transport of the operators' API: HTTP/1.1 with JSON on a unix socket and on HTTPS, the same
-//! router on both.
+//! The transport of the operators' API: JSON over HTTP/1.1, on a Unix socket and on HTTPS. Both use
+//! the same router.
 //!
 //! ```text
-//!   unix socket ── peer credentials ──┐
-//!                                     ├─ connection ── Caller ── authorise ── role ── deadline ── routes::router
-//!   TCP ── TLS 1.3 ── bearer token ───┘                  │
-//!                                                        └─ unauthenticated: /livez /readyz /v1/cluster/join
+//!   Unix socket ── peer credentials ─┐
+//!                                    ├─ Caller ── authorise ── role ── deadline ── routes::router
+//!   TCP ── TLS 1.3 ── bearer token ──┘    │
+//!                                         └─ unauthenticated: /livez /readyz /v1/cluster/join
 //! ```
 //!
-//! **Invariants.** Connections are bounded in number, handshakes and headers in time, bodies in
-//! bytes; a request is bounded in time ([`asking`](mod@asking)) unless it is a stream. One client
-//! never has more of the connections, streams and reads than it leaves to others. Every
-//! unsuccessful answer is a [`saltern_wire::api::ApiErrorBody`]. Nothing is read from the truth
-//! before the caller is known, except by the open paths, which give away no more than health.
+//! The number of connections and the size of bodies are limited. Handshakes and headers have
+//! timeouts, and every request except a stream has a deadline
+//! ([`request_context`](mod@request_context)). No client can take more connections, streams or
+//! reads than it leaves for others.
 //!
-//! **It refuses** to take a socket file from a process that still listens on it, and HTTP/2: one
-//! connection carries one request at a time, so the bound on connections is the bound on requests.
+//! Every error response is a [`saltern_wire::api::ApiErrorBody`]. The replicated state is not read
+//! before the caller is authenticated. The unauthenticated paths are the exception, and they reveal
+//! nothing but health.
+//!
+//! This module never takes over a socket file on which another process still listens. It does not
+//! support HTTP/2. Each connection carries one request at a time, so the limit on connections also
+//! limits requests.
 
 pub mod asking;
 pub mod authorise;

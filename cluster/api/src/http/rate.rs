@@ -1,9 +1,10 @@
 //! Rate limits for requests over the network, per token and per address.
 //!
-//! **Invariants.** A client on the unix socket is not limited here: the kernel vouches for it, and
-//! a cluster in trouble is looked after from there. Wrong tokens have a limit of their own for each
-//! address, so that guessing fills neither logs nor processors. The number of clients tracked is
-//! bounded.
+//! Clients on the Unix socket are not limited. The kernel authenticates them, and operators use
+//! that socket to repair a cluster that is in trouble.
+//!
+//! Failed authentications have a separate limit per address, so that guessing tokens can neither
+//! fill the logs nor load the CPU. The number of tracked clients is bounded.
 
 use super::authorise::{Caller, Operator};
 use super::error::HttpError;
@@ -15,48 +16,53 @@ use saltern_wire::io::Clock;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Askers that are remembered at one time. Who has not asked for two seconds is forgotten.
+/// The maximum number of clients that a rate limit tracks at one time. A client is forgotten after
+/// two seconds without a request.
 const ASKERS_MAX: usize = 8192;
 
-/// Wrong tokens that one address may show a second: a script that was given the wrong one tries
-/// again and again.
+/// The number of failed authentications per second that one address is allowed. A script with a
+/// wrong token tends to retry continuously.
 const WRONG_PER_SECOND: u32 = 5;
 
-/// Wrong tokens that one address may show at once.
+/// The number of failed authentications that one address is allowed in a burst.
 const WRONG_BURST: u32 = 50;
 
-/// Who has a share.
+/// The key of a rate limit: an API token or a client's address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Whose {
     Token(TokenId),
     Address(IpAddr),
 }
 
+/// The token buckets of the API's rate limits.
 struct Shares {
+    /// The configured limit for which the request buckets were created.
     per_second: u32,
     asked: Buckets<Whose>,
     wrong: Buckets<IpAddr>,
 }
 
-/// Counts requests.
+/// The rate limiter for API requests that arrive over the network.
 pub struct Rates {
     clock: Arc<dyn Clock>,
     shares: Mutex<Shares>,
 }
 
 impl Rates {
-    /// Starts with no requests counted.
+    /// Creates a limiter that has counted no requests yet.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        let shares = Shares {
+        let buckets = Shares {
             per_second: 0,
             asked: Buckets::new(0, 0, ASKERS_MAX),
             wrong: Buckets::new(WRONG_PER_SECOND, WRONG_BURST, ASKERS_MAX),
         };
-        Self { clock, shares: Mutex::new(shares) }
+        Self { clock, shares: Mutex::new(buckets) }
     }
 
-    /// Counts a request of an authenticated caller against its limit. `per_second` is the setting,
-    /// 0 for no limit.
+    /// Counts an authenticated request against the limits of its token and of its address.
+    /// `per_second` is the configured limit, or 0 for none. Local callers are not limited.
+    ///
+    /// Fails with `Busy` if either limit is exceeded.
     pub fn admit(
         &self,
         caller: Option<Caller>,
@@ -69,18 +75,25 @@ impl Rates {
         }
 
         let now = self.clock.monotonic();
-        let mut shares = self.shares.lock();
-        if shares.per_second != per_second {
-            shares.per_second = per_second;
-            // Two seconds' worth at once: what a script does in a burst.
-            shares.asked = Buckets::new(per_second, per_second.saturating_mul(2), ASKERS_MAX);
+        let mut buckets = self.shares.lock();
+        if buckets.per_second != per_second {
+            buckets.per_second = per_second;
+            // The setting has changed, so start new buckets. Allow bursts of two seconds' worth, as
+            // scripts produce them.
+            buckets.asked = Buckets::new(per_second, per_second.saturating_mul(2), ASKERS_MAX);
         }
 
-        let of_token = operator.token.is_none_or(|id| shares.asked.take(Whose::Token(id), now));
-        let who = match of_token {
-            false => format!("the token {}", operator.name),
-            true if shares.asked.take(Whose::Address(peer.ip()), now) => return Ok(()),
-            true => format!("the address {}", peer.ip()),
+        // A request that exceeds the token's limit does not count against the address.
+        let token_allows =
+            operator.token.is_none_or(|id| buckets.asked.take(Whose::Token(id), now));
+        if token_allows && buckets.asked.take(Whose::Address(peer.ip()), now) {
+            return Ok(());
+        }
+
+        let who = if token_allows {
+            format!("the address {}", peer.ip())
+        } else {
+            format!("the token {}", operator.name)
         };
         let message = format!(
             "{who} asks more than {per_second} times a second, \
@@ -90,12 +103,12 @@ impl Rates {
         Err(HttpError::new(ApiErrorCode::Busy, message))
     }
 
-    /// Counts a refused stranger; another refusal in the place of `refusal` if there were too many
-    /// of that address.
+    /// Counts a failed authentication against the caller's address, and returns the error to send.
+    /// This is `refusal` itself, or a `Busy` error if the address has failed too often.
     pub fn deny(&self, caller: Option<Caller>, refusal: HttpError) -> HttpError {
         let Some(Caller::Remote { peer }) = caller else { return refusal };
-        let mut shares = self.shares.lock();
-        if shares.wrong.take(peer.ip(), self.clock.monotonic()) {
+        let mut buckets = self.shares.lock();
+        if buckets.wrong.take(peer.ip(), self.clock.monotonic()) {
             return refusal;
         }
 
@@ -115,7 +128,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::time::Duration;
 
-    /// A clock that is moved by hand.
+    /// A test clock whose time, in milliseconds, is set by the test.
     #[derive(Default)]
     struct Hand(AtomicU64);
 
@@ -129,8 +142,8 @@ mod tests {
         }
     }
 
-    fn remote(last: u8) -> Option<Caller> {
-        Some(Caller::Remote { peer: ([127, 0, 0, last], 5).into() })
+    fn remote(last_octet: u8) -> Option<Caller> {
+        Some(Caller::Remote { peer: ([127, 0, 0, last_octet], 5).into() })
     }
 
     fn bearer(number: u8) -> Operator {
@@ -142,14 +155,15 @@ mod tests {
         }
     }
 
+    /// Makes 1,000 requests at a limit of 10 per second, and returns how many were admitted.
     fn asked(rates: &Rates, caller: Option<Caller>, operator: &Operator) -> u32 {
         (0..1000).map(|_| u32::from(rates.admit(caller, operator, 10).is_ok())).sum()
     }
 
     #[test]
     fn each_token_and_each_address_has_its_share_and_the_socket_has_no_limit() {
-        let hand = Arc::new(Hand::default());
-        let rates = Rates::new(hand.clone());
+        let clock = Arc::new(Hand::default());
+        let rates = Rates::new(clock.clone());
         assert_eq!(asked(&rates, remote(1), &bearer(1)), 20, "two seconds' worth at once");
         assert_eq!(asked(&rates, remote(2), &bearer(1)), 0, "the token's share is used up");
 
@@ -160,7 +174,7 @@ mod tests {
         assert_eq!(asked(&rates, remote(3), &bearer(3)), 20, "others have theirs");
         assert_eq!(asked(&rates, Some(Caller::Local { uid: 0 }), &bearer(1)), 1000);
 
-        hand.0.store(1000, Ordering::Relaxed);
+        clock.0.store(1000, Ordering::Relaxed);
         assert_eq!(asked(&rates, remote(1), &bearer(1)), 10, "it comes back");
         assert!(
             (0..1000).all(|_| rates.admit(remote(9), &bearer(9), 0).is_ok()),
@@ -172,9 +186,9 @@ mod tests {
     fn guessing_is_answered_with_a_limit() {
         let rates = Rates::new(Arc::new(Hand::default()));
         let wrong = || HttpError::new(ApiErrorCode::Denied, "wrong");
-        let denied = |last| {
+        let denied = |last_octet| {
             (0..200)
-                .filter(|_| rates.deny(remote(last), wrong()).0.code == ApiErrorCode::Denied)
+                .filter(|_| rates.deny(remote(last_octet), wrong()).0.code == ApiErrorCode::Denied)
                 .count()
         };
         assert_eq!((denied(1), denied(1), denied(2)), (50, 0, 50));

@@ -1,10 +1,10 @@
-//! Accepts connections and carries their requests to the router, until cancelled.
+//! Accepts connections and passes their requests to the router, until cancelled.
 //!
-//! A client that has its share of the connections is refused the next one; one that does not read
-//! what it asked for loses its connection ([`super::stall`]).
+//! A client that already has its share of the connections is refused further ones. A client that
+//! does not read its response is disconnected ([`super::stall`]).
 //!
-//! Every connection is a task of the caller's tracker. On cancellation no new connection is
-//! accepted, idle ones are closed, and a request under way is finished within [`DRAIN_TIMEOUT`].
+//! Each connection runs as a task on the caller's tracker. After cancellation, no new connection is
+//! accepted and idle ones are closed. A request in progress gets [`DRAIN_TIMEOUT`] to finish.
 
 use super::authorise::Caller;
 use super::error::HttpError;
@@ -33,66 +33,74 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
-/// Connections on one listener at one time. A client has as many as it leaves free, so half of them
-/// if it is alone. A connection costs one descriptor and up to [`HEADER_BYTES_MAX`]; a master has
-/// thousands of descriptors to spend on minions.
+/// The maximum number of concurrent connections on one listener. A client may hold only as many as
+/// remain free, so a single client gets at most half.
+///
+/// Each connection costs a file descriptor and up to [`HEADER_BYTES_MAX`] of memory. The limit
+/// leaves a master's thousands of other descriptors for minions.
 pub const CONNECTIONS_MAX: usize = 1024;
 
-/// Largest head of a request, in bytes; no header of ours has more than a few hundred.
+/// The maximum size of a request's headers, in bytes. No header of this API exceeds a few hundred
+/// bytes.
 const HEADER_BYTES_MAX: usize = 32 * 1024;
 
-/// How long a connection may be silent before and between requests.
+/// The maximum time that a connection may be idle before and between requests.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a request may take, unless it is a stream: a proposal with all its retries, and the
-/// wait for freshness.
+/// The maximum duration of an API request other than a stream. It covers a proposal with all its
+/// retries, and the wait for this master to be up to date.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a request under way is waited for when the master stops.
+/// The maximum time to wait for a request in progress when the master stops.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Silence after which the kernel asks whether a client is still there, and between two such
-/// questions.
+/// The idle time before the first TCP keepalive probe, and the interval between further probes.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
-/// Pause after a failed accept: descriptors come back, spinning would not bring them.
+/// The pause after a failed `accept`. The usual cause is a lack of file descriptors, which a busy
+/// loop would not fix.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What every connection of a listener shares.
+/// The state that all connections of one API listener share.
 #[derive(Clone)]
 pub struct ConnectionContext {
     router: Router,
+    /// The budget of concurrent connections, shared fairly among clients.
     places: FairBudget<Client>,
     rejections: Arc<RejectionLog>,
     cancel: CancellationToken,
 }
 
 impl ConnectionContext {
-    /// Leads to `router` until `cancel`.
+    /// Creates a context whose connections are served by `router` until `cancel` is cancelled.
+    /// Refused connections are counted in `rejections`.
     pub fn new(router: Router, rejections: Arc<RejectionLog>, cancel: CancellationToken) -> Self {
         Self { router, places: FairBudget::new(CONNECTIONS_MAX), rejections, cancel }
     }
 
-    /// A place for one more connection of `client`, if it has its share.
+    /// Reserves a slot for one more connection of `client`. Returns `None`, and records the
+    /// rejection, if the client already has its share.
     fn enter(
         &self,
         client: &Client,
     ) -> Option<saltern_consensus::admission::budget::Reservation<Client>> {
-        let place = self.places.take(client.clone(), 1);
-        if place.is_none() {
+        let slot = self.places.take(client.clone(), 1);
+        if slot.is_none() {
             self.rejections.refuse_of(Reason::ApiClient, &client.to_string());
         }
-        place
+        slot
     }
 }
 
-/// What a client is told that has too many connections, where that can be said.
+/// The raw HTTP response for a client on the Unix socket that has too many connections. TLS
+/// connections are closed without a response.
 const TOO_MANY: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\ncontent-type: application/json\r\nretry-after: 1\r\n\
     connection: close\r\ncontent-length: 178\r\n\r\n\
     {\"error\":{\"code\":\"busy\",\"message\":\"this client has too many connections already: close some\",\
     \"remedy\":\"wait for the seconds in Retry-After and ask again, or ask another master\"}}";
 
-/// Serves the unix socket until cancelled.
+/// Accepts connections on the Unix socket and serves each in a task on `tasks`, until the context
+/// is cancelled. The caller is identified by the socket's peer credentials.
 pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, tasks: TaskTracker) {
     loop {
         let accepted = tokio::select! {
@@ -103,8 +111,9 @@ pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, task
         match accepted.and_then(|(stream, _)| stream.peer_cred().map(|peer| (stream, peer))) {
             Ok((stream, peer)) => {
                 let client = Client::Local { uid: peer.uid() };
-                let Some(place) = context.enter(&client) else {
-                    // It has not asked yet; what fits into its socket's buffer it will read.
+                let Some(slot) = context.enter(&client) else {
+                    // Respond without waiting for the request. The client will find the response in
+                    // its socket buffer.
                     _ = stream.try_write(TOO_MANY);
                     continue;
                 };
@@ -116,7 +125,7 @@ pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, task
                     client,
                     context.clone(),
                 );
-                tasks.spawn(holding(place, connection));
+                tasks.spawn(holding(slot, connection));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection on the API's socket; trying again");
@@ -126,7 +135,8 @@ pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, task
     }
 }
 
-/// Serves HTTPS until cancelled.
+/// Accepts TLS connections and serves each in a task on `tasks`, until the context is cancelled.
+/// `congestion` selects the TCP congestion control of each connection.
 pub async fn serve_tls(
     listener: TcpListener,
     congestion: Congestion,
@@ -145,17 +155,18 @@ pub async fn serve_tls(
             Ok((stream, peer)) => {
                 let client = client_at(peer);
 
-                // Closed before any cryptography.
-                let Some(place) = context.enter(&client) else { continue };
+                // Close excess connections before spending any work on the TLS handshake.
+                let Some(slot) = context.enter(&client) else { continue };
                 prepare(&stream);
                 congestion.select(&stream);
 
                 let handshake = acceptor.accept(stream);
                 let context = context.clone();
                 let connection = async move {
-                    let patience = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
-                    match tokio::time::timeout(patience, handshake).await {
+                    let timeout = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
+                    match tokio::time::timeout(timeout, handshake).await {
                         Ok(Ok(stream)) => {
+                            // Token proofs are tied to this TLS session by its keying material.
                             let exported = stream.get_ref().1.export_keying_material(
                                 [0; 32],
                                 EXPORTER_LABEL,
@@ -174,7 +185,7 @@ pub async fn serve_tls(
                     }
                 };
 
-                tasks.spawn(holding(place, connection));
+                tasks.spawn(holding(slot, connection));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection on the API's port; trying again");
@@ -184,29 +195,33 @@ pub async fn serve_tls(
     }
 }
 
-/// The client whose share a connection from `peer` counts against.
+/// Returns the client against whose share a connection from `peer` is counted. All addresses of one
+/// IPv6 network count as one client.
 fn client_at(peer: SocketAddr) -> Client {
     Client::Remote(source(peer.ip()))
 }
 
-/// A failure here shows as one on the stream, soon: without keepalive a peer that is gone without a
-/// word is noticed by what it does not read.
+/// Enables `TCP_NODELAY` and keepalive on an accepted connection.
+///
+/// Errors are ignored, because a broken socket soon fails on use as well. Even without keepalive, a
+/// vanished peer is noticed when it stops reading.
 fn prepare(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
     let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
     let _ = socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive);
 }
 
-/// Gives the place back when the connection is over.
+/// Runs `connection` to its end, and then releases its `slot`.
 async fn holding(
-    place: saltern_consensus::admission::budget::Reservation<Client>,
+    slot: saltern_consensus::admission::budget::Reservation<Client>,
     connection: impl Future<Output = ()>,
 ) {
     connection.await;
-    drop(place);
+    drop(slot);
 }
 
-/// Carries the requests of one connection.
+/// Serves the HTTP requests of one connection until it closes or the context is cancelled.
+/// `binding` is the channel binding of a TLS connection.
 async fn converse<S>(
     stream: S,
     caller: Caller,
@@ -217,7 +232,9 @@ async fn converse<S>(
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let ConnectionContext { router, rejections, cancel, places: _ } = context;
-    let asks = client.clone();
+
+    // Attach the connection's identity to each request, for the middleware and the handlers.
+    let request_client = client.clone();
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let router = router.clone();
         let mut request = request.map(Body::new);
@@ -226,7 +243,7 @@ async fn converse<S>(
             request.extensions_mut().insert(binding);
         }
 
-        request.extensions_mut().insert(asks.clone());
+        request.extensions_mut().insert(request_client.clone());
         async move { router.oneshot(request).await }
     });
 
@@ -237,15 +254,16 @@ async fn converse<S>(
         .serve_connection(TokioIo::new(Draining::new(stream)), service);
     tokio::pin!(connection);
 
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
+    // On cancellation, give a request in progress some time to finish.
+    let result = tokio::select! {
+        result = connection.as_mut() => result,
         () = cancel.cancelled() => {
             connection.as_mut().graceful_shutdown();
             tokio::time::timeout(DRAIN_TIMEOUT, connection).await.unwrap_or(Ok(()))
         }
     };
 
-    if let Err(error) = ended {
+    if let Err(error) = result {
         if stalled(&error) {
             rejections.refuse_of(Reason::ApiSlowReader, &client.to_string());
         }
@@ -253,20 +271,20 @@ async fn converse<S>(
     }
 }
 
-/// Whether a connection ended because its client did not read.
+/// Returns whether a connection failed because its client did not read the response.
 fn stalled(error: &hyper::Error) -> bool {
     let cause =
         std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<std::io::Error>());
     cause.is_some_and(|cause| cause.kind() == std::io::ErrorKind::TimedOut)
 }
 
-/// 404 for an unknown path.
+/// Returns the `NotFound` error for a request to an unknown path.
 pub async fn no_such_path(request: Request) -> HttpError {
     let message = format!("there is no {} {} in this API", request.method(), request.uri().path());
     HttpError::new(ApiErrorCode::NotFound, message)
 }
 
-/// The answer for a path that does not take the method.
+/// Returns the `Invalid` error for a request whose path does not support its method.
 pub async fn no_such_method(request: Request) -> HttpError {
     let message = format!("{} does not take {}", request.uri().path(), request.method());
     HttpError::new(ApiErrorCode::Invalid, message)

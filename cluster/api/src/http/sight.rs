@@ -1,9 +1,9 @@
-//! Which minions' data an operator may read: those that it may target, in every answer that names
-//! minions.
+//! Restricts which minions' data an operator may read. An operator's scope is the set of minions
+//! that its token may target, and it applies to every response that names minions.
 //!
-//! **Invariants.** An operator that sees one of a job's minions may read the job (all of them were
-//! sent the same), without the minions that it does not see. Every operator with read access may
-//! read what is about the cluster and not about a minion.
+//! An operator may read a job if at least one of the job's minions is in scope, because all of them
+//! received the same job. The other minions are removed from the response. Data about the cluster
+//! itself is readable by every operator with read access.
 
 use super::authorise::Operator;
 use super::error::HttpError;
@@ -14,51 +14,57 @@ use saltern_wire::cast;
 use saltern_wire::event::Event;
 use saltern_wire::{MinionId, Value};
 
-/// Fields of events that list minions.
+/// The names of the fields in an event's data that contain lists of minions.
 const LISTS: [&str; 3] = ["minions", "new", "lost"];
 
 impl Operator {
-    /// Whether it may read what there is of `minion`.
+    /// Returns whether this operator may read the data of `minion`.
     pub fn sees(&self, minion: &MinionId) -> bool {
         self.sight.has(minion)
     }
 
-    /// Refuses it unless it may read what there is of `minion`.
+    /// Checks that this operator may read the data of `minion`.
+    ///
+    /// Fails with `Forbidden` unless the token's targets include `minion`.
     pub fn look_at(&self, minion: &MinionId) -> Result<(), HttpError> {
-        if self.sees(minion) {
-            Ok(())
-        } else {
-            Err(self.unseen(&format!("what there is of {minion}")))
-        }
+        if self.sees(minion) { Ok(()) } else { Err(self.unseen(&format!("minion {minion}"))) }
     }
 
-    /// Refuses it unless it may read about every minion: `what` tells of all.
+    /// Checks that this operator may read the data of every minion. Use it for data that concerns
+    /// all minions, which `what` describes for the error message.
+    ///
+    /// Fails with `Forbidden` if the token is restricted to some targets.
     pub fn look_at_all(&self, what: &str) -> Result<(), HttpError> {
         if self.sight.is_whole() { Ok(()) } else { Err(self.unseen(what)) }
     }
 
+    /// Builds the `Forbidden` error for reading `what`. The message lists the operator's targets.
     fn unseen(&self, what: &str) -> HttpError {
-        let who = &self.name;
-        let seen = &self.sight;
+        let name = &self.name;
+        let scope = &self.sight;
         let message = format!(
-            "{who} may not read {what}: its targets are {seen}; ask an admin for a token that may"
+            "{name} may not read {what}: its targets are {scope}; ask an admin for a token that may"
         );
         HttpError::new(ApiErrorCode::Forbidden, message)
     }
 
-    /// Numbers of the accepted minions that it sees; `None` for all.
-    pub fn seen(&self, state: &Tables) -> Option<RoaringBitmap> {
-        let numbers = || {
-            state
+    /// Returns the ordinals (dense numeric ids) of the accepted minions whose data this operator
+    /// may read, or `None` if the operator is unrestricted.
+    pub fn seen(&self, tables: &Tables) -> Option<RoaringBitmap> {
+        let ordinals = || {
+            tables
                 .accepted()
                 .into_iter()
                 .filter(|(_, id)| self.sees(id))
                 .map(|(ordinal, _)| ordinal.0)
         };
-        (!self.sight.is_whole()).then(|| numbers().collect())
+        (!self.sight.is_whole()).then(|| ordinals().collect())
     }
 
-    /// What it may read of a job; refused if it sees none of the job's minions.
+    /// Removes from a job's `view` all minions that this operator may not read, and adjusts the
+    /// summary's counts.
+    ///
+    /// Fails with `Forbidden` if the operator may read none of the job's minions.
     pub fn part_of(&self, mut view: JobView) -> Result<JobView, HttpError> {
         if self.sight.is_whole() {
             return Ok(view);
@@ -73,12 +79,13 @@ impl Operator {
         }
 
         let count = |number: usize| cast::saturating::<u32>(number);
-        (view.summary.targeted, view.summary.returned) =
-            (count(view.minions.len()), count(view.minions.len() - view.missing.len()));
+        view.summary.targeted = count(view.minions.len());
+        view.summary.returned = count(view.minions.len() - view.missing.len());
         Ok(view)
     }
 
-    /// Whether it may read this step of a job.
+    /// Returns whether this operator may read an event of a job's stream. An event about a single
+    /// minion requires access to that minion.
     pub fn sees_step(&self, event: &JobEvent) -> bool {
         match event {
             JobEvent::Return { minion, .. } => self.sees(minion),
@@ -87,36 +94,40 @@ impl Operator {
         }
     }
 
-    /// What it may read of an event; `None` if that names minions and none that it sees. What a
-    /// master noticed may be about any minion.
+    /// Removes from `event` all minions that this operator may not read.
+    ///
+    /// Returns `None` if the event names minions and none of them is readable. For a restricted
+    /// operator, also returns `None` for a master's notices, because they may concern any minion.
     pub fn part_of_event(&self, mut event: Event) -> Option<Event> {
         if self.sight.is_whole() {
             return Some(event);
         }
 
-        let sees = |value: &Value| {
+        // A minion appears either as its id or as an object with an `id` field.
+        let is_readable = |value: &Value| {
             let id =
                 value.get("id").unwrap_or(value).as_str().and_then(|id| MinionId::new(id).ok());
             id.is_some_and(|id| self.sees(&id))
         };
 
         let mut named = 0;
-        let mut seen = 0;
-        for list in LISTS {
-            if let Some(Value::Array(minions)) = event.data.get_mut(list) {
+        let mut readable = 0;
+        for field in LISTS {
+            if let Some(Value::Array(minions)) = event.data.get_mut(field) {
                 named += minions.len();
-                minions.retain(sees);
-                seen += minions.len();
+                minions.retain(is_readable);
+                readable += minions.len();
             }
         }
 
+        // A string `id` at the top level names a minion too.
         if let Some(id) = event.data.get("id").filter(|id| id.is_string()) {
             named += 1;
-            seen += usize::from(sees(id));
+            readable += usize::from(is_readable(id));
         }
 
         let is_notice = event.tag.starts_with("saltern/notice/");
-        (!is_notice && (named == 0 || seen > 0)).then_some(event)
+        (!is_notice && (named == 0 || readable > 0)).then_some(event)
     }
 }
 
@@ -146,14 +157,17 @@ mod tests {
             operator(targets).part_of_event(event).map(|event| event.data)
         };
 
+        // Lists of minions are filtered for a restricted operator, and intact for an unrestricted
+        // one.
         let web = ["web-*"];
         let moved =
             json!({ "minions": [{ "id": "web-1", "to": "m1" }, { "id": "db-1", "to": "m1" }] });
-        let part = json!({ "minions": [{ "id": "web-1", "to": "m1" }] });
-        assert_eq!(read(&web, "salt/minion/moved", moved.clone()), Some(part));
+        let filtered = json!({ "minions": [{ "id": "web-1", "to": "m1" }] });
+        assert_eq!(read(&web, "salt/minion/moved", moved.clone()), Some(filtered));
         assert_eq!(read(&[], "salt/minion/moved", moved.clone()), Some(moved));
 
-        for (tag, data, is_read) in [
+        // Events that concern only other minions, and all notices, are hidden entirely.
+        for (tag, data, is_visible) in [
             ("salt/job/1/ret/db-1", json!({ "id": "db-1", "return": "secret" }), false),
             ("salt/job/1/ret/web-1", json!({ "id": "web-1", "return": "mine" }), true),
             ("salt/job/1/new", json!({ "minions": ["db-1"], "arg": ["secret"] }), false),
@@ -168,7 +182,7 @@ mod tests {
             ("salt/master/m1", json!({ "id": 1, "name": "m1" }), true),
             ("saltern/notice/session_rate", json!({ "who": "db-1" }), false),
         ] {
-            assert_eq!(read(&web, tag, data.clone()).is_some(), is_read, "{tag} {data}");
+            assert_eq!(read(&web, tag, data.clone()).is_some(), is_visible, "{tag} {data}");
         }
     }
 
@@ -182,7 +196,7 @@ mod tests {
             .0
             .message;
         assert!(
-            refused.contains("ci may not read what there is of db-1: its targets are web-*, lb-?"),
+            refused.contains("ci may not read minion db-1: its targets are web-*, lb-?"),
             "{refused}"
         );
         assert!(ci.look_at_all("the audit log").is_err());

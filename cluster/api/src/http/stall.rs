@@ -1,8 +1,8 @@
-//! A connection that ends when its peer does not take what it asked for.
+//! A stream wrapper that disconnects a client which does not read its response.
 //!
-//! **Invariants.** While something waits to be written and nothing of it leaves for [`STALL_MAX`],
-//! writing fails: so neither an answer nor an event stream holds a place and its memory for a
-//! client that does not read. Reading has limits elsewhere.
+//! A write fails if it makes no progress for [`STALL_MAX`]. So a client that does not read cannot
+//! tie up a connection slot and memory with a response or an event stream. Reads are limited
+//! elsewhere.
 
 use std::io;
 use std::pin::Pin;
@@ -11,35 +11,36 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// How long a peer may take nothing: some lost packets on a bad line, not a process that was
-/// stopped.
+/// The maximum time that a write to an API client may make no progress. It tolerates packet loss on
+/// a bad link, but not a stopped client process.
 pub const STALL_MAX: Duration = Duration::from_secs(20);
 
-/// The connection.
+/// A stream whose writes fail with `TimedOut` if they make no progress for [`STALL_MAX`].
 pub struct Draining<S> {
     inner: S,
-    /// Runs while something waits to be written.
+    /// The timer that runs while a write is pending.
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> Draining<S> {
-    /// Watches over `inner`.
+    /// Wraps `inner` with the write timeout.
     pub fn new(inner: S) -> Self {
         Self { inner, stalled: None }
     }
 
-    /// What a write has come to, unless it has waited for too long.
+    /// Applies the timeout to the `result` of polling a write. A ready result is passed through and
+    /// resets the timer. A pending one becomes a `TimedOut` error once the timer expires.
     fn judge<T>(
         &mut self,
-        wrote: Poll<io::Result<T>>,
+        result: Poll<io::Result<T>>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
-        if wrote.is_ready() {
+        if result.is_ready() {
             self.stalled = None;
-            return wrote;
+            return result;
         }
-        let stalled = self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(STALL_MAX)));
-        ready!(stalled.as_mut().poll(context));
+        let timer = self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(STALL_MAX)));
+        ready!(timer.as_mut().poll(context));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client does not read")))
     }
 }
@@ -60,8 +61,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Draining<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let wrote = Pin::new(&mut self.inner).poll_write(context, bytes);
-        self.judge(wrote, context)
+        let result = Pin::new(&mut self.inner).poll_write(context, bytes);
+        self.judge(result, context)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -79,8 +80,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Draining<S> {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let wrote = Pin::new(&mut self.inner).poll_write_vectored(context, slices);
-        self.judge(wrote, context)
+        let result = Pin::new(&mut self.inner).poll_write_vectored(context, slices);
+        self.judge(result, context)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -95,16 +96,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_peer_that_takes_nothing_is_given_up_and_a_slow_one_is_not() {
+        // The peer reads nothing, so a write beyond its buffer times out.
         let (near, mut far) = tokio::io::duplex(1024);
-        let mut draining = Draining::new(near);
-        draining.write_all(&[0; 1024]).await.expect("room");
-        let wrote = draining.write_all(&[0; 1]).await.expect_err("the peer is stalled");
-        assert_eq!(wrote.kind(), io::ErrorKind::TimedOut);
+        let mut stream = Draining::new(near);
+        stream.write_all(&[0; 1024]).await.expect("room");
+        let result = stream.write_all(&[0; 1]).await.expect_err("the peer is stalled");
+        assert_eq!(result.kind(), io::ErrorKind::TimedOut);
 
-        drop(draining);
+        drop(stream);
         let mut rest = Vec::new();
         far.read_to_end(&mut rest).await.expect("closed");
 
+        // This peer reads slowly, but always before the timeout.
         let (near, mut slow) = tokio::io::duplex(16);
         let reads = async {
             let mut taken = [0; 16];
@@ -114,8 +117,8 @@ mod tests {
             }
         };
 
-        let mut draining = Draining::new(near);
-        let (wrote, ()) = tokio::join!(draining.write_all(&[0; 160]), reads);
-        wrote.expect("it took something all the time");
+        let mut stream = Draining::new(near);
+        let (result, ()) = tokio::join!(stream.write_all(&[0; 160]), reads);
+        result.expect("it took something all the time");
     }
 }

@@ -1,4 +1,4 @@
-//! Who is let in, what is bounded, and that every refusal is one that clients can read.
+//! Tests of the HTTP layer: authentication, limits, listeners, and the common format of errors.
 
 use super::asking::deadline;
 use super::authorise::authorise;
@@ -46,17 +46,19 @@ fn bearer(text: &str) -> HeaderMap {
 async fn callers_are_known_by_the_kernel_or_by_the_token() {
     let remote = Some(Caller::Remote { peer: ([127, 0, 0, 1], 5).into() });
     let local = |uid| Some(Caller::Local { uid });
-    let none = HeaderMap::new();
-    let right = bearer(&format!("Bearer {TOKEN}"));
-    for (caller, headers, expect) in [
-        (local(0), &none, Some("root")),
-        (local(OWN_UID), &none, Some("uid 990")),
-        (local(12_345), &none, None),
-        (local(12_345), &right, Some("token")),
+    let no_headers = HeaderMap::new();
+    let valid_token = bearer(&format!("Bearer {TOKEN}"));
+
+    // Each case gives the expected operator name, or `None` if the request must be denied.
+    for (caller, headers, expected) in [
+        (local(0), &no_headers, Some("root")),
+        (local(OWN_UID), &no_headers, Some("uid 990")),
+        (local(12_345), &no_headers, None),
+        (local(12_345), &valid_token, Some("token")),
         (local(0), &bearer("Bearer wrong"), None),
-        (remote, &none, None),
-        (None, &none, None),
-        (remote, &right, Some("token")),
+        (remote, &no_headers, None),
+        (None, &no_headers, None),
+        (remote, &valid_token, Some("token")),
         (remote, &bearer(&format!("bearer {TOKEN}")), Some("token")),
         (remote, &bearer(&format!("Bearer {TOKEN}0")), None),
         (remote, &bearer(&format!("Bearer {}", &TOKEN[1..])), None),
@@ -65,7 +67,7 @@ async fn callers_are_known_by_the_kernel_or_by_the_token() {
         (remote, &bearer(""), None),
     ] {
         let admitted = authenticator().admit(caller, headers).await;
-        match expect {
+        match expected {
             Some(name) => {
                 assert_eq!(admitted, Ok(Operator::vouched(name)), "{caller:?} {headers:?}")
             }
@@ -77,16 +79,19 @@ async fn callers_are_known_by_the_kernel_or_by_the_token() {
         }
     }
 
-    let HttpError(failure) =
-        authenticator().admit(local(12_345), &none).await.expect_err("neither root nor the master");
+    // An unprivileged local user gets an explanation.
+    let HttpError(failure) = authenticator()
+        .admit(local(12_345), &no_headers)
+        .await
+        .expect_err("neither root nor the master");
     assert!(
         failure.message.contains("may not use this socket: run as root or as user 990"),
         "{failure}"
     );
 
-    let without = Authenticator::new(None, OWN_UID);
+    let without_token = Authenticator::new(None, OWN_UID);
     assert!(
-        without.admit(remote, &bearer("Bearer ")).await.is_err(),
+        without_token.admit(remote, &bearer("Bearer ")).await.is_err(),
         "no token is not an empty one"
     );
 }
@@ -96,7 +101,8 @@ fn patience() -> Patience {
     Patience { rejections: RejectionLog::new(Arc::clone(&clock)), clock }
 }
 
-/// A router with every layer of the real one, over handlers that need no truth.
+/// Returns a router with all the middleware of the real one, and with handlers that need no
+/// cluster.
 fn router() -> Router {
     let echo = |Extension(Operator { name, .. }): Extension<Operator>,
                 JsonBody(submit): JsonBody<Submit>| async move {
@@ -116,6 +122,7 @@ fn router() -> Router {
         .method_not_allowed_fallback(no_such_method)
 }
 
+/// Sends `request` to the test router, and returns the response's status, headers and body.
 async fn ask(request: Request<Body>) -> (StatusCode, HeaderMap, String) {
     let response = router().oneshot(request).await.expect("a router does not fail");
     let status = response.status();
@@ -124,13 +131,14 @@ async fn ask(request: Request<Body>) -> (StatusCode, HeaderMap, String) {
     (status, headers, String::from_utf8(body.to_vec()).expect("text"))
 }
 
+/// Sends a request that must fail, and returns the response's status and parsed error.
 async fn failure(request: Request<Body>) -> (StatusCode, saltern_wire::api::ApiError) {
     let (status, _, body) = ask(request).await;
     let body: ApiErrorBody = serde_json::from_str(&body).expect(&body);
     (status, body.error)
 }
 
-/// A client that waits for no longer than it says.
+/// Sets the deadline header of `request` to `ms`.
 fn hasty(mut request: Request<Body>, ms: &'static str) -> Request<Body> {
     request.headers_mut().insert(DEADLINE_HEADER, HeaderValue::from_static(ms));
     request
@@ -151,16 +159,22 @@ async fn every_refusal_has_the_same_body() {
             .expect("a request")
     };
 
-    let good = r#"{"target": {"expression": "*"}, "function": "test.ping"}"#;
-    let (status, _, body) = ask(as_root(request("POST", "/submit", good))).await;
+    let valid_body = r#"{"target": {"expression": "*"}, "function": "test.ping"}"#;
+    let (status, _, body) = ask(as_root(request("POST", "/submit", valid_body))).await;
     assert_eq!((status, body.as_str()), (StatusCode::OK, "root test.ping"));
 
-    let long = format!("{{\"pad\": \"{}\"}}", "x".repeat(API_BODY_BYTES_MAX));
-    for (request, status, code, words) in [
-        (request("POST", "/submit", good), 401, ApiErrorCode::Denied, "no bearer token"),
+    // Each case is a bad request with its expected status, error code and part of the message.
+    let oversized_body = format!("{{\"pad\": \"{}\"}}", "x".repeat(API_BODY_BYTES_MAX));
+    for (request, status, code, expected_message) in [
+        (request("POST", "/submit", valid_body), 401, ApiErrorCode::Denied, "no bearer token"),
         (as_root(request("POST", "/submit", "{")), 400, ApiErrorCode::Invalid, "EOF"),
         (as_root(request("POST", "/submit", "{\"fun\": 1}")), 400, ApiErrorCode::Invalid, "fun"),
-        (as_root(request("POST", "/submit", &long)), 400, ApiErrorCode::Invalid, "1048576"),
+        (
+            as_root(request("POST", "/submit", &oversized_body)),
+            400,
+            ApiErrorCode::Invalid,
+            "1048576",
+        ),
         (
             as_root(request("GET", "/submit", "")),
             400,
@@ -194,12 +208,13 @@ async fn every_refusal_has_the_same_body() {
             "at least 1",
         ),
     ] {
-        let (answered, failure) = failure(request).await;
-        assert_eq!((answered.as_u16(), failure.code), (status, code), "{failure}");
-        assert!(failure.message.contains(words), "{failure}");
+        let (actual_status, failure) = failure(request).await;
+        assert_eq!((actual_status.as_u16(), failure.code), (status, code), "{failure}");
+        assert!(failure.message.contains(expected_message), "{failure}");
     }
 
-    let (status, headers, _) = ask(request("POST", "/submit", good)).await;
+    // A request without a token is challenged, except on the health path.
+    let (status, headers, _) = ask(request("POST", "/submit", valid_body)).await;
     assert_eq!(status, StatusCode::UNAUTHORIZED);
     assert_eq!(headers.get(header::WWW_AUTHENTICATE), Some(&HeaderValue::from_static("Bearer")));
 
@@ -245,7 +260,7 @@ fn readiness_names_what_is_missing() {
         applied,
     };
 
-    let room = |free_bytes| DiskSpace {
+    let disk = |free_bytes| DiskSpace {
         master: saltern_wire::MasterId(1),
         name: "m1".into(),
         dir: "/var/lib/saltern".into(),
@@ -253,16 +268,17 @@ fn readiness_names_what_is_missing() {
         reserve_bytes: 1 << 30,
     };
 
-    // Without room for returns they wait on the minions; without room for jobs the master is not
-    // ready.
-    for (free_bytes, expect) in [(4 << 30, 0), (900 << 20, 0), (300 << 20, 1), (1, 1)] {
-        let found = checks(&raft(true, 10, 10), Some(MasterState::Active), &room(free_bytes));
+    // A disk that is too full only for returns leaves the master ready, because the minions hold
+    // their returns. A disk that is too full for jobs makes it unready.
+    for (free_bytes, expected) in [(4 << 30, 0), (900 << 20, 0), (300 << 20, 1), (1, 1)] {
+        let results = checks(&raft(true, 10, 10), Some(MasterState::Active), &disk(free_bytes));
         let failed: Vec<_> =
-            found.iter().filter(|check| check.fault.is_some()).map(|check| check.name).collect();
-        assert_eq!(failed, ["disk_space"][..expect], "{free_bytes}");
+            results.iter().filter(|check| check.fault.is_some()).map(|check| check.name).collect();
+        assert_eq!(failed, ["disk_space"][..expected], "{free_bytes}");
     }
 
-    for (raft, own, expect) in [
+    // With enough disk space, readiness depends on the quorum, the lag and the master's state.
+    for (raft, own_state, expected) in [
         (raft(true, 10, 10), Some(MasterState::Active), vec![]),
         (raft(false, 10, 10), Some(MasterState::Active), vec!["quorum"]),
         (raft(true, 5000, 10), Some(MasterState::Active), vec!["caught_up"]),
@@ -270,10 +286,10 @@ fn readiness_names_what_is_missing() {
         (raft(true, 10, 10), Some(MasterState::Draining), vec!["not_draining"]),
         (raft(false, 10, 10), None, vec!["quorum", "caught_up"]),
     ] {
-        let found = checks(&raft, own, &room(4 << 30));
+        let results = checks(&raft, own_state, &disk(4 << 30));
         let failed: Vec<_> =
-            found.iter().filter(|check| check.fault.is_some()).map(|check| check.name).collect();
-        assert_eq!(failed, expect, "{raft:?} {own:?}");
+            results.iter().filter(|check| check.fault.is_some()).map(|check| check.name).collect();
+        assert_eq!(failed, expected, "{raft:?} {own_state:?}");
     }
 }
 
@@ -305,7 +321,8 @@ async fn a_used_port_is_named() {
     assert!(error.contains(&address.to_string()) && error.contains("api_port"), "{error}");
 }
 
-/// A process with as many connections as it may have is told so at the next one.
+/// A client that holds half of all connections gets a 429 response on the next one, until it closes
+/// some.
 #[tokio::test]
 async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
     let home = tempfile::tempdir().expect("a directory");
@@ -321,18 +338,19 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
         tasks.clone(),
     ));
 
+    // Open connections and keep them, until one is refused.
     let mut held = Vec::new();
     let refused = loop {
         let mut stream = UnixStream::connect(&path).await.expect("connected");
         stream.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await.expect("sent");
-        let mut answer = vec![0; 4096];
-        let read = stream.read(&mut answer).await.expect("answered");
-        if answer.starts_with(b"HTTP/1.1 200") {
+        let mut response = vec![0; 4096];
+        let read = stream.read(&mut response).await.expect("answered");
+        if response.starts_with(b"HTTP/1.1 200") {
             held.push(stream);
             assert!(held.len() < serve::CONNECTIONS_MAX, "one client has all of them");
             continue;
         }
-        break String::from_utf8_lossy(&answer[..read]).into_owned();
+        break String::from_utf8_lossy(&response[..read]).into_owned();
     };
 
     assert_eq!(held.len(), serve::CONNECTIONS_MAX / 2);
@@ -348,13 +366,14 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
     assert_eq!(rejections.refused(saltern_consensus::admission::rejections::Reason::ApiClient), 1);
     held.clear();
 
+    // After the client has closed its connections, it is admitted again.
     let freed = async {
         loop {
             let mut stream = UnixStream::connect(&path).await.expect("connected");
             stream.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await.expect("sent");
-            let mut answer = vec![0; 4096];
-            let _ = stream.read(&mut answer).await.expect("answered");
-            if answer.starts_with(b"HTTP/1.1 200") {
+            let mut response = vec![0; 4096];
+            let _ = stream.read(&mut response).await.expect("answered");
+            if response.starts_with(b"HTTP/1.1 200") {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -384,13 +403,17 @@ async fn the_socket_serves_its_own_user_and_stops_when_told() {
 
     let mut stream = UnixStream::connect(&path).await.expect("connected");
     stream.write_all(b"GET /who HTTP/1.1\r\nhost: x\r\n\r\n").await.expect("sent");
-    let mut answer = vec![0; 4096];
-    let read = stream.read(&mut answer).await.expect("answered");
-    assert!(answer.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&answer[..read]));
+    let mut response = vec![0; 4096];
+    let read = stream.read(&mut response).await.expect("answered");
+    assert!(
+        response.starts_with(b"HTTP/1.1 200"),
+        "{}",
+        String::from_utf8_lossy(&response[..read])
+    );
 
-    // The idle connection is closed, and nothing is left of the listener's tasks.
+    // Cancelling closes the idle connection and ends all of the listener's tasks.
     stop.cancel();
-    assert_eq!(stream.read(&mut answer).await.expect("closed"), 0);
+    assert_eq!(stream.read(&mut response).await.expect("closed"), 0);
 
     tasks.close();
     tokio::time::timeout(Duration::from_secs(10), tasks.wait()).await.expect("every task ended");

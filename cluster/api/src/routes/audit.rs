@@ -1,4 +1,5 @@
-//! The audit log: reading it, and recording actions that are not commands.
+//! Routes for reading the audit log, and helpers for recording actions that have no Raft command of
+//! their own.
 
 use super::{Answered, Api};
 use crate::http::{HttpError, Operator, Query};
@@ -16,26 +17,27 @@ use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Entries in a page when the query does not say.
+/// The number of audit entries in a page if the query gives no limit.
 const PAGE_DEFAULT: usize = 100;
 
-/// Most entries in a page: some hundred kilobytes.
+/// The maximum number of audit entries in a page, which then has a few hundred kilobytes.
 const PAGE_MAX: usize = 1000;
 
-/// Longest pattern of an action.
+/// The maximum length of the glob that filters audit entries by action, in bytes.
 const PATTERN_BYTES_MAX: usize = 256;
 
-/// Most steps that such a pattern may take for an action of [`ACTION_BYTES`]. Apply waits while a
-/// page matches thousands of them.
+/// The maximum number of steps that the action glob may need to match a name of [`ACTION_BYTES`]
+/// bytes. Applying log entries is blocked while one page matches thousands of names.
 const PATTERN_STEPS_MAX: u64 = 1_000;
 
-/// More than the length of any action. Their names come from the code, not from a client.
+/// An upper bound on the length of an audit action's name. These names come from the code, not from
+/// clients.
 const ACTION_BYTES: usize = 64;
 
-/// How long a note may take: what was done does not wait for it any longer.
+/// The longest time that a request waits for its audit entry to be committed.
 const NOTE_WITHIN: Duration = Duration::from_secs(3);
 
-/// What the log may be asked for.
+/// Filters and paging for the audit log.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct AuditQuery {
     limit: Option<usize>,
@@ -43,41 +45,48 @@ pub struct AuditQuery {
     after: Option<u64>,
     actor: Option<String>,
     action: Option<String>,
-    /// The number of a master: only what that one took.
+    /// Only actions that were received by the master with this numeric id.
     via: Option<u64>,
-    /// Only what was done in the last so many milliseconds.
+    /// Only actions of the last this many milliseconds.
     within_ms: Option<u64>,
     #[serde(default)]
     refused: bool,
 }
 
-/// `GET /v1/audit`
+/// Handles `GET /v1/audit`: returns one page of the audit entries that match the query.
+///
+/// Fails if the operator may not read all minions. Fails with `Invalid` if the limit is out of
+/// range, if both `before` and `after` are given, or if the action glob is too long or too
+/// expensive.
 pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(wanted): Query<AuditQuery>,
+    Query(query): Query<AuditQuery>,
     _: Fresh,
 ) -> Answered<AuditPage> {
     operator.look_at_all("the audit log")?;
+
+    // Validate the paging parameters.
     let invalid = |message: String| Err(HttpError::new(ApiErrorCode::Invalid, message));
-    let limit = wanted.limit.unwrap_or(PAGE_DEFAULT);
+    let limit = query.limit.unwrap_or(PAGE_DEFAULT);
     if !(1..=PAGE_MAX).contains(&limit) {
         return invalid(format!(
             "a page of {limit} entries: ask for 1 to {PAGE_MAX}, and for the rest with `before`"
         ));
     }
-    if wanted.before.is_some() && wanted.after.is_some() {
+    if query.before.is_some() && query.after.is_some() {
         return invalid("`before` goes back and `after` goes on: give one of them".into());
     }
 
-    if let Some(action) = wanted.action.as_ref().filter(|action| action.len() > PATTERN_BYTES_MAX) {
+    // Limit the cost of the glob, because matching blocks the applying of log entries.
+    if let Some(action) = query.action.as_ref().filter(|action| action.len() > PATTERN_BYTES_MAX) {
         return invalid(format!(
             "the pattern of an action has {} bytes, the limit is {PATTERN_BYTES_MAX}",
             action.len()
         ));
     }
 
-    let action = wanted.action.as_deref().map(Glob::new);
+    let action = query.action.as_deref().map(Glob::new);
     if action.as_ref().is_some_and(|action| action.steps_max(ACTION_BYTES) > PATTERN_STEPS_MAX) {
         return invalid(
             "the pattern of an action is too expensive: use fewer ? and [...] between its stars"
@@ -85,28 +94,30 @@ pub async fn list(
         );
     }
 
-    api.read(move |api, state| {
-        let now = api.consensus.now().max(state.time());
-        let fits = |entry: &AuditEntry| {
-            wanted.actor.as_ref().is_none_or(|actor| entry.actor == *actor)
+    api.read(move |api, tables| {
+        let now = api.consensus.now().max(tables.time());
+        let matches_query = |entry: &AuditEntry| {
+            query.actor.as_ref().is_none_or(|actor| entry.actor == *actor)
                 && action.as_ref().is_none_or(|action| action.matches(&entry.action))
-                && wanted.via.is_none_or(|via| entry.via.0 == via)
-                && wanted
+                && query.via.is_none_or(|via| entry.via.0 == via)
+                && query
                     .within_ms
                     .is_none_or(|within| now.since(entry.time) <= Duration::from_millis(within))
-                && (!wanted.refused || entry.outcome != DONE)
+                && (!query.refused || entry.outcome != DONE)
         };
 
-        let piece = state.audit(wanted.after, wanted.before, limit, &fits)?;
-        Ok(AuditPage { entries: piece.entries, next: piece.upto, head: piece.head })
+        let page = tables.audit(query.after, query.before, limit, &matches_query)?;
+        Ok(AuditPage { entries: page.entries, next: page.upto, head: page.head })
     })
     .await
 }
 
 impl Api {
-    /// Puts what `operator` did, or tried to, into the audit log, where no command of its own does
-    /// that. It is done whether it can be noted or not: who looks after a cluster without a quorum
-    /// is not to be stopped by a log that cannot be written.
+    /// Records in the audit log an action of `operator` that has no Raft command of its own.
+    /// `outcome` is `None` if the action succeeded.
+    ///
+    /// If the entry cannot be committed, the action is only written to this master's own log. An
+    /// operator who is repairing a cluster without a quorum must not be stopped by the audit log.
     pub(crate) async fn note(
         &self,
         operator: &Operator,
@@ -117,10 +128,11 @@ impl Api {
         self.note_under(None, operator, action, target, outcome).await;
     }
 
-    /// The same for what several masters are told at one time: under one name it is one entry.
+    /// Records an action in the audit log like [`Api::record_audit`], with an optional request id.
+    /// If several masters record the same action under the same id, the log gets only one entry.
     pub(crate) async fn note_under(
         &self,
-        name: Option<RequestId>,
+        request_id: Option<RequestId>,
         operator: &Operator,
         action: &str,
         target: &str,
@@ -129,12 +141,13 @@ impl Api {
         let outcome = outcome.map(str::to_owned);
         let note =
             AuditCommand::Note { action: action.to_owned(), target: target.to_owned(), outcome };
-        let write = ProposeRequest::control(Command::Audit(note))
-            .with_id(name)
+        let proposal = ProposeRequest::control(Command::Audit(note))
+            .with_id(request_id)
             .on_behalf_of(operator.actor())
             .within(NOTE_WITHIN);
-        let noted = self.consensus.propose(write).await;
-        let cause = match noted.map(|committed| committed.applied) {
+
+        let result = self.consensus.propose(proposal).await;
+        let cause = match result.map(|committed| committed.applied) {
             Ok(Ok(_)) => return,
             Ok(Err(refused)) => refused.to_string(),
             Err(error) => error.to_string(),

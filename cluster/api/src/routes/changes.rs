@@ -1,5 +1,5 @@
-//! Plans and state runs as distinct changes, and drift by minion. `POST /v1/jobs` makes and applies
-//! plans.
+//! Routes that summarize a plan or a state run as its distinct changes, and that list drift by
+//! minion. Plans are created and applied through `POST /v1/jobs`.
 
 use super::extract::Fresh;
 use super::job::no_such_job;
@@ -13,7 +13,11 @@ use saltern_wire::api::changes::{Changes, Drift};
 use saltern_wire::plan::PlanId;
 use std::sync::Arc;
 
-/// `GET /v1/jobs/{jid}/changes`, which also takes the id of a plan.
+/// Handles `GET /v1/jobs/{jid}/changes`: returns the distinct changes of a state run or plan, on
+/// the minions that the operator may read. The path takes a jid or a plan id.
+///
+/// Fails with `NotFound` if there is no such job, and with `Invalid` if the id is malformed or the
+/// result is too large.
 pub async fn show(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -23,21 +27,24 @@ pub async fn show(
     let id = id
         .parse::<PlanId>()
         .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
-    api.read_in_steps(move |api, state| {
-        changes::changes(state, &api.presence, id, &operator.sight)
+    api.read_in_steps(move |api, tables| {
+        changes::changes(tables, &api.presence, id, &operator.sight)
             .map_err(refusal)?
             .ok_or_else(|| no_such_job(id.jid))
     })
     .await
 }
 
-/// `GET /v1/drift`
+/// Handles `GET /v1/drift`: returns the drift of each minion that the operator may read.
+///
+/// Fails if the tables cannot be read or the result is too large.
 pub async fn drift(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: Fresh,
 ) -> Answered<Vec<Drift>> {
-    api.read_in_steps(move |_, state| changes::drift(state, &operator.sight).map_err(refusal)).await
+    api.read_in_steps(move |_, tables| changes::drift(tables, &operator.sight).map_err(refusal))
+        .await
 }
 
 fn refusal(error: ViewError) -> HttpError {

@@ -1,4 +1,4 @@
-//! The cluster itself: its members, and how further masters come in.
+//! Routes for the status of the cluster and for joining new masters to it.
 
 use super::{Answered, Api};
 use crate::http::{HttpError, JsonBody, Operator};
@@ -22,37 +22,43 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a refused join keeps its place: guessing tokens fills neither log nor disk faster than
-/// this.
+/// The time for which a rejected join request keeps its slot. This limits how fast a client that
+/// guesses tokens can fill the log and the disk.
 const REFUSED_JOIN_PAUSE: Duration = Duration::from_secs(1);
 
-/// `GET /v1/cluster/status`
+/// Handles `GET /v1/cluster/status`: probes the other masters and returns the status of the cluster
+/// and of each member.
+///
+/// Fails with `NoQuorum` if this master has not received the master list yet.
 pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> Answered<ClusterStatus> {
     let Probes { silent, configured } = probe_members(&api).await;
-    let answering =
+    let responsive =
         api.consensus.reachable().into_iter().filter(|id| !silent.contains(id)).collect();
-    let survey = api.files.survey_of(&answering).await;
-    api.read_in_steps(move |api, state| {
+    let survey = api.files.survey_of(&responsive).await;
+
+    api.read_in_steps(move |api, tables| {
         let Some(master_list) = api.master_list() else {
             let message =
                 "this master has not caught up with its cluster yet: try again, or ask another one";
             return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
         };
 
+        // The probes just sent are more recent than the periodic ones behind the Raft status.
         let mut raft = api.consensus.status();
         for member in raft.members.iter_mut().filter(|member| silent.contains(&member.id)) {
-            (member.reachable, member.round_trip_us) = (false, None);
+            member.reachable = false;
+            member.round_trip_us = None;
         }
 
-        let newest =
+        let newest_log_index =
             raft.members.iter().filter_map(|member| member.last_log).chain([raft.last_log]).max();
         let members = master_list
             .masters
             .iter()
-            .map(|record| member(api, &raft, &survey, newest, record))
+            .map(|record| member(api, &raft, &survey, newest_log_index, record))
             .collect();
 
-        let counts = state.counts();
+        let counts = tables.counts();
         Ok(ClusterStatus {
             cluster: master_list.cluster,
             ca_fingerprint: api.credentials.ca_fingerprint(),
@@ -67,8 +73,8 @@ pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> Answered<ClusterSt
             jobs_open: counts.open_jobs,
             timing: Some(saltern_members::regions::duty::status(&api.consensus, &master_list)),
             master_list: (master_list.generation, master_list.version),
-            level: state.level(),
-            warnings: super::warnings::collect(api, &master_list, &configured, &answering),
+            level: tables.level(),
+            warnings: super::warnings::collect(api, &master_list, &configured, &responsive),
             backup: api.schedule.as_ref().map(|schedule| schedule.status(master_list.cluster)),
         })
     })
@@ -83,15 +89,18 @@ pub(super) struct Probes {
     configured: BTreeMap<MasterId, ConfiguredSettings>,
 }
 
-/// Probes the masters that answered their last periodic probe. That one may be two seconds old, and
-/// an operator decides by the status whether another master may be stopped.
+/// Probes the masters that answered their last periodic probe, to check that they are still up.
+///
+/// The periodic probe may be two seconds old. That is too old for the cluster status, which
+/// operators use to decide whether another master may be stopped.
 pub(super) async fn probe_members(api: &Api) -> Probes {
     // The semaphore is never closed.
-    let _place = api.probes.acquire().await;
+    let _permit = api.probes.acquire().await;
 
     let members = api.consensus.status().members.into_iter();
-    let asked = members.filter(|member| member.reachable && member.id != api.consensus.id()).map(
-        |member| async move {
+    let requests = members
+        .filter(|member| member.reachable && member.id != api.consensus.id())
+        .map(|member| async move {
             (
                 member.id,
                 api.consensus
@@ -99,16 +108,15 @@ pub(super) async fn probe_members(api: &Api) -> Probes {
                     .ask(member.id, Channel::Control, &Request::Probe, PROBE_TIMEOUT)
                     .await,
             )
-        },
-    );
+        });
 
     let mut probes = Probes {
         silent: Vec::new(),
         configured: [(api.consensus.id(), api.configured_settings.clone())].into(),
     };
 
-    for (id, answer) in futures::future::join_all(asked).await {
-        if let Ok(Response::Probe { configured, .. }) = answer {
+    for (id, response) in futures::future::join_all(requests).await {
+        if let Ok(Response::Probe { configured, .. }) = response {
             probes.configured.insert(id, configured);
         } else {
             probes.silent.push(id);
@@ -118,35 +126,47 @@ pub(super) async fn probe_members(api: &Api) -> Probes {
     probes
 }
 
-/// `POST /v1/cluster/join-token`
+/// Handles `POST /v1/cluster/join-token`: creates a token with which new masters can join.
+///
+/// Fails if the request is invalid or the token cannot be committed.
 pub async fn join_token(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    name: RequestName,
+    request_id: RequestName,
     JsonBody(request): JsonBody<JoinTokenRequest>,
 ) -> Answered<JoinTokenView> {
-    let name = name.bind(&api, &operator, "cluster.join-token", &request)?;
+    let request_id = request_id.bind(&api, &operator, "cluster.join-token", &request)?;
     let (view, _) = grant::create_token(
         &api.consensus,
         Some(operator.actor()),
         &api.credentials,
         &request,
-        name,
+        request_id,
     )
     .await?;
-    tracing::info!(uses = request.uses, expires = %view.expires, operator = operator.name, "made a join token");
+    tracing::info!(
+        uses = request.uses,
+        expires = %view.expires,
+        operator = operator.name,
+        "made a join token"
+    );
     Ok(api.answer(view))
 }
 
-/// `POST /v1/cluster/join`. Needs no API token: the join token inside proves the right to join, the
-/// signature who joins.
+/// Handles `POST /v1/cluster/join`: admits a machine as a new master and returns its grant.
+///
+/// The route needs no API token. The join token in the request proves the permission to join, and
+/// the signature proves the machine's identity.
+///
+/// Fails with `Busy` if too many joins are in progress. Also fails if the request is rejected or
+/// cannot be committed.
 pub async fn join(
     State(api): State<Arc<Api>>,
     Extension(client): Extension<Client>,
-    name: RequestName,
+    request_id: RequestName,
     JsonBody(request): JsonBody<JoinRequest>,
 ) -> Answered<JoinGrant> {
-    let Some(_place) = api.joins.take(client.clone(), 1) else {
+    let Some(_slot) = api.joins.take(client.clone(), 1) else {
         return Err(HttpError::new(
             ApiErrorCode::Busy,
             "other machines are joining through this master: try again",
@@ -155,8 +175,8 @@ pub async fn join(
 
     let granted = match grant::examine_join(&api.consensus, &request).await {
         Ok(applicant) => {
-            let name = name.bind_joiner(&api, &request)?;
-            grant::issue(&api.consensus, &api.credentials, &applicant, Some(name)).await
+            let request_id = request_id.bind_joiner(&api, &request)?;
+            grant::issue(&api.consensus, &api.credentials, &applicant, Some(request_id)).await
         }
         Err(refusal) => {
             api.consensus
@@ -170,6 +190,7 @@ pub async fn join(
         }
     };
 
+    // Hold the slot a little longer, to slow down clients that guess tokens.
     if granted.is_err() {
         tokio::time::sleep(REFUSED_JOIN_PAUSE).await;
     }
@@ -177,7 +198,7 @@ pub async fn join(
     Ok(api.answer(granted?.0))
 }
 
-/// How many more voters may die before writes stop.
+/// Returns how many more voters can fail before the cluster loses its quorum.
 pub(crate) fn failure_tolerance(raft: &RaftStatus) -> u32 {
     let voters = raft.members.iter().filter(|member| member.voter);
     let all = voters.clone().count();
@@ -186,24 +207,27 @@ pub(crate) fn failure_tolerance(raft: &RaftStatus) -> u32 {
     u32::try_from(reachable.saturating_sub(majority)).unwrap_or(0)
 }
 
+/// Builds the status of the master in `record`. Its lag is measured against `newest_log_index`, the
+/// highest log index of any member.
 fn member(
     api: &Api,
     raft: &RaftStatus,
     survey: &Survey,
-    newest: Option<u64>,
+    newest_log_index: Option<u64>,
     record: &MasterRecord,
 ) -> MemberStatus {
-    let held = raft.members.iter().find(|member| member.id == record.id);
-    let last_log = held.and_then(|member| member.last_log);
-    let reachable = held.is_some_and(|member| member.reachable);
+    let raft_member = raft.members.iter().find(|member| member.id == record.id);
+    let last_log = raft_member.and_then(|member| member.last_log);
+    let reachable = raft_member.is_some_and(|member| member.reachable);
     let quarantined = api.consensus.quarantines().cause(record.id).filter(|_| !reachable);
+
     MemberStatus {
         id: record.id,
         name: record.name.clone(),
         role: if quarantined.is_some() {
             "quarantined"
         } else {
-            role(held, raft.quorum.leader, record)
+            role(raft_member, raft.quorum.leader, record)
         }
         .into(),
         state: record.state,
@@ -213,25 +237,29 @@ fn member(
         reachable,
         quarantined,
         last_log,
-        lag: newest.zip(last_log).map(|(newest, last)| newest.saturating_sub(last)),
+        lag: newest_log_index
+            .zip(last_log)
+            .map(|(newest_log_index, last)| newest_log_index.saturating_sub(last)),
         files: survey.status(record.id),
-        round_trip_us: held.and_then(|member| member.round_trip_us),
+        round_trip_us: raft_member.and_then(|member| member.round_trip_us),
         round_trip: api.consensus.latencies().to(record.id),
-        minions: held
+        minions: raft_member
             .filter(|member| member.reachable)
             .and_then(|_| api.presence.sessions_of(record.id)),
-        version: held.and_then(|member| member.version.clone()),
-        level: held.and_then(|member| member.level),
+        version: raft_member.and_then(|member| member.version.clone()),
+        level: raft_member.and_then(|member| member.level),
         congestion_refusal: api.presence.congestion_refusal_of(record.id),
     }
 }
 
+/// Returns the Raft role to display for a master. `raft_member` is `None` if the master is not in
+/// the Raft membership yet.
 fn role(
-    held: Option<&RaftMember>,
+    raft_member: Option<&RaftMember>,
     leader: Option<MasterId>,
     record: &MasterRecord,
 ) -> &'static str {
-    match held {
+    match raft_member {
         Some(_) if leader == Some(record.id) => "leader",
         Some(member) if member.voter => "follower",
         Some(_) if record.state != MasterState::Joining => "learner",
@@ -244,6 +272,8 @@ mod tests {
     use super::*;
     use saltern_consensus::handle::Quorum;
 
+    /// Builds a Raft status with one voter for each element of `voters`, which says whether that
+    /// voter is reachable.
     fn raft(voters: &[bool]) -> RaftStatus {
         let member = |(id, reachable): (usize, &bool)| RaftMember {
             id: MasterId(id as u64 + 1),

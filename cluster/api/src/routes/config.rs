@@ -1,4 +1,4 @@
-//! Replicated settings.
+//! Routes for reading and changing the replicated cluster settings.
 
 use super::{Answered, Api, step_name};
 use crate::http::{HttpError, JsonBody, Operator, PathPart};
@@ -11,24 +11,30 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::settings::{SettingError, Settings};
 use std::sync::Arc;
 
-/// `GET /v1/config`
+/// Handles `GET /v1/config`: returns all cluster settings.
+///
+/// Fails if this master is too busy to read its tables.
 pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Settings> {
-    api.read(|_, state| Ok(state.settings())).await
+    api.read(|_, tables| Ok(tables.settings())).await
 }
 
-/// `PUT /v1/config/{name}`, the value alone as the body.
+/// Handles `PUT /v1/config/{name}`: changes one setting and returns all settings. The body is the
+/// bare JSON value.
+///
+/// Fails with `NotFound` for an unknown setting, with `Invalid` for an unsuitable value, or if the
+/// change cannot be committed.
 pub async fn set(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(setting): PathPart,
-    name: RequestName,
+    request_id: RequestName,
     JsonBody(value): JsonBody<Value>,
 ) -> Answered<Settings> {
-    let name = name.bind(&api, &operator, "config.set", &(&setting, &value))?;
+    let request_id = request_id.bind(&api, &operator, "config.set", &(&setting, &value))?;
     let commands =
         settings::plan_change(&api.consensus, &setting, &value).map_err(|error| refusal(&error))?;
     for (step, command) in (0..).zip(commands) {
-        api.propose(&operator, command, step_name(name, step)).await?.applied?;
+        api.propose(&operator, command, step_name(request_id, step)).await?.applied?;
     }
 
     tracing::info!(setting, %value, operator = operator.name, "changed a setting");

@@ -1,7 +1,8 @@
-//! `GET` and `POST /v1/drill`: what a drill's coordinator asks of this master.
+//! Routes through which the coordinator of a fault-injection drill controls this master.
 //!
-//! Every request is for this master alone. The caller must be an admin, and the replicated setting
-//! `drills_allowed` must be on; to end what was begun, neither setting nor quorum is needed.
+//! Each request affects only the master that receives it. The caller must be an admin, and the
+//! replicated setting `drills_allowed` must be on. Reverting faults and ending a drill need neither
+//! that setting nor a quorum.
 
 use crate::http::{HttpError, JsonBody, Operator};
 use crate::routes::extract::{Fresh, RequestName};
@@ -20,28 +21,36 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The setting that allows drills.
+/// The name of the setting that allows drills.
 const ALLOWS: &str = "drills_allowed";
 
-/// How long a master that is to be gone answers first, so that the coordinator hears that it was
-/// struck.
+/// The delay before a drill crashes, freezes or restarts this master. The delay lets the response
+/// reach the coordinator first.
 const ANSWER_FIRST: Duration = Duration::from_millis(50);
 
-/// `GET /v1/drill`
+/// Handles `GET /v1/drill`: returns this master's drill lease, active faults and health checks.
+///
+/// Fails with `Conflict` if this master cannot take part in drills.
 pub async fn show(State(api): State<Arc<Api>>, _: Fresh) -> Answered<DrillView> {
     let drill = of(&api)?.clone();
     api.read(move |api, _| Ok(view(api, &drill, None))).await
 }
 
-/// `POST /v1/drill`
+/// Handles `POST /v1/drill`: performs one step of a drill on this master and returns the new drill
+/// status.
+///
+/// Fails with `Conflict` if this master cannot take part in drills, and with `Denied` if the step
+/// needs `drills_allowed` and that is off. Also fails if the step does not fit the current drill
+/// lease, names an unknown master, or cannot be committed.
 pub async fn ask(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    name: RequestName,
+    request_id: RequestName,
     JsonBody(request): JsonBody<DrillRequest>,
 ) -> Answered<DrillView> {
     let drill = of(&api)?.clone();
     let mut committed = None;
+
     match request {
         DrillRequest::Begin { drill: id, title, lease_ms } => {
             require_allowed(&api)?;
@@ -54,9 +63,16 @@ pub async fn ask(
                 "this master takes part in a drill"
             );
 
-            let name = shared_name(&["begin", &id]);
-            api.note_under(Some(name), &operator, "drill.begin", &format!("{title} ({id})"), None)
-                .await;
+            // Every master derives the same request id, so the audit log gets only one entry.
+            let request_id = shared_name(&["begin", &id]);
+            api.note_under(
+                Some(request_id),
+                &operator,
+                "drill.begin",
+                &format!("{title} ({id})"),
+                None,
+            )
+            .await;
         }
         DrillRequest::Renew { drill: id, title, lease_ms, undo_list } => {
             require_allowed(&api)?;
@@ -93,17 +109,18 @@ pub async fn ask(
             tracing::warn!(drill = id, operator = operator.name, "a drill is over here");
         }
         DrillRequest::Canary { drill: id, value } => {
+            // A canary is a test write that shows whether the cluster can still commit.
             drill.with(|active_faults, now| active_faults.require(&id, now))?;
-            let name = name.bind(&api, &operator, "drill.canary", &(&id, value))?;
+            let request_id = request_id.bind(&api, &operator, "drill.canary", &(&id, value))?;
             let command = Command::Settings(SettingsCommand::Set {
                 name: "drill_canary".into(),
                 value: json!(value),
             });
 
-            // Without an actor: the audit log has room for what people do, and an hour of canary
-            // writes would fill it.
-            let write = ProposeRequest::control(command).with_id(name).within(api.left());
-            let entry = api.consensus.propose(write).await?;
+            // The proposal has no actor, which keeps it out of the audit log. An hour of canary
+            // writes would push out the entries about what people did.
+            let proposal = ProposeRequest::control(command).with_id(request_id).within(api.left());
+            let entry = api.consensus.propose(proposal).await?;
             entry.applied?;
             committed = Some(entry.revision);
         }
@@ -112,12 +129,15 @@ pub async fn ask(
     Ok(api.answer(view(&api, &drill, committed)))
 }
 
+/// Returns this master's drill state, or fails with `Conflict` if the master is embedded in another
+/// program.
 fn of(api: &Api) -> Result<&Drill, HttpError> {
     let message =
         "this master is not one that drills can be made with: it runs inside another program";
     api.drill.as_ref().ok_or_else(|| HttpError::new(ApiErrorCode::Conflict, message))
 }
 
+/// Fails with `Denied` unless the cluster setting `drills_allowed` is on.
 fn require_allowed(api: &Api) -> Result<(), HttpError> {
     if api.consensus.tables().settings().drills_allowed {
         return Ok(());
@@ -130,7 +150,10 @@ fn require_allowed(api: &Api) -> Result<(), HttpError> {
     Err(HttpError::new(ApiErrorCode::Denied, message))
 }
 
-/// The masters that a fault names.
+/// Resolves the peer names of a `Cut` or `Slow` fault to master ids. Other faults have no peers.
+///
+/// Fails with `NotFound` if a name is unknown or is this master's own, and with `NoQuorum` if this
+/// master has no master list yet.
 fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
     let names = match fault {
         Fault::Cut { peers, .. } | Fault::Slow { peers, .. } => peers,
@@ -165,7 +188,10 @@ fn peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
     names.iter().map(find).collect()
 }
 
-/// Applies a fault to the process. Links read the active faults themselves.
+/// Crashes, freezes or restarts this process after a short delay, if `fault` calls for that.
+///
+/// Other faults need no action here. The links between masters, for example, read the list of
+/// active faults themselves.
 fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
     let fault = match fault {
         Fault::Crash { .. } | Fault::Freeze { .. } | Fault::Restart {} => fault.clone(),
@@ -199,26 +225,29 @@ fn perform(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
     });
 }
 
+/// Builds this master's drill status. `committed` is the log index of the canary write that the
+/// current request made, if any.
 fn view(api: &Api, drill: &Drill, committed: Option<LogIndex>) -> DrillView {
     let settings = api.consensus.tables().settings();
-    let room = api.consensus.space().room();
+    let space = api.consensus.space().room();
 
-    let left = |until: Duration, now: Duration| cast::millis(until.saturating_sub(now));
-    let (lease, faults, owes, reverted_alone) = drill.with(|active_faults, now| {
+    let remaining_ms = |until: Duration, now: Duration| cast::millis(until.saturating_sub(now));
+    let (lease, faults, pending_undos, auto_reverts) = drill.with(|active_faults, now| {
+        // Expire the lease and faults that have run out, so that they are not reported.
         active_faults.handle_time(now);
         let lease = active_faults.lease().map(|lease| LeaseView {
             drill: lease.drill.clone(),
             title: lease.title.clone(),
-            remaining_ms: left(lease.until, now),
+            remaining_ms: remaining_ms(lease.until, now),
         });
-        let shown = |suffered: &Suffered| FaultView {
-            fault: suffered.fault.clone(),
-            remaining_ms: left(suffered.until, now),
+        let fault_view = |active: &Suffered| FaultView {
+            fault: active.fault.clone(),
+            remaining_ms: remaining_ms(active.until, now),
         };
 
         (
             lease,
-            active_faults.suffered().iter().map(shown).collect(),
+            active_faults.suffered().iter().map(fault_view).collect(),
             active_faults.owes(),
             active_faults.reverted_alone(),
         )
@@ -229,30 +258,35 @@ fn view(api: &Api, drill: &Drill, committed: Option<LogIndex>) -> DrillView {
         started_us: drill.life(),
         lease,
         faults,
-        pending_undos: owes,
+        pending_undos,
         unaccepted_minions: strays(api),
-        auto_reverts: reverted_alone,
+        auto_reverts,
         checks: api.consensus.own_checks(),
         canary: settings.drill_canary,
         committed,
-        free_space_percent: percent(room.free_bytes, room.reserve_bytes),
+        free_space_percent: percent(space.free_bytes, space.reserve_bytes),
         digest: digest(api),
     }
 }
 
-/// Minions that have a seat at this master and are not accepted, as its own tables have it.
+/// Returns the minions that are admitted at this master although its own tables do not list their
+/// keys as accepted.
 fn strays(api: &Api) -> Vec<MinionId> {
-    let strays = api.sessions.roster().ordinals() - api.consensus.tables().accepted_ordinals();
-    strays.iter().filter_map(|ordinal| api.consensus.tables().name_of(Ordinal(ordinal))).collect()
+    let unaccepted = api.sessions.roster().ordinals() - api.consensus.tables().accepted_ordinals();
+    unaccepted
+        .iter()
+        .filter_map(|ordinal| api.consensus.tables().name_of(Ordinal(ordinal)))
+        .collect()
 }
 
-/// `free` in hundredths of `reserve`.
+/// Returns `free` as a percentage of `reserve`.
 fn percent(free: u64, reserve: u64) -> u64 {
     let hundredths = u128::from(free) * 100 / u128::from(reserve.max(1));
     cast::saturating::<u64>(hundredths)
 }
 
-/// A digest of the replicated settings and of the master list's number.
+/// Returns a short hash of the replicated settings and the master list's generation and version,
+/// for comparing masters. The canary setting is left out.
 fn digest(api: &Api) -> String {
     let mut settings = serde_json::to_value(api.consensus.tables().settings()).unwrap_or_default();
     if let Some(settings) = settings.as_object_mut() {

@@ -1,5 +1,5 @@
-//! Reports of drills: kept by each master that is sent one, read by any viewer. Their verdicts
-//! stand in the audit log, once each.
+//! Routes for drill reports. Each master stores the reports that are sent to it, and any viewer may
+//! read them. The verdict of each report is recorded once in the audit log.
 
 use super::{Answered, Api};
 use crate::http::{HttpError, JsonBody, Operator, PathPart};
@@ -12,10 +12,14 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::drills::{ReportName, ReportSummary};
 use std::sync::Arc;
 
-/// Reports in a list: each is a file that is read for it.
+/// The maximum number of drill reports in a list. Listing reads one file for each report.
 const LISTED_MAX: usize = 50;
 
-/// `POST /v1/drills/{name}`
+/// Handles `POST /v1/drills/{name}`: stores a drill report on this master and records its verdict
+/// in the audit log.
+///
+/// Fails with `Invalid` if the name is malformed or the report is not a JSON object, and with
+/// `Internal` if the file cannot be written.
 pub async fn keep(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -31,30 +35,36 @@ pub async fn keep(
     }
 
     tracing::info!(report = %name, operator = operator.name, "the report of a drill was sent here");
-    let verdict = report["verdict"].as_str().unwrap_or("no verdict");
-    let entry = shared_name(&["report", name.as_str(), verdict]);
-    let target = format!("{name}: {verdict}");
-    api.note_under(Some(entry), &operator, "drill.end", &target, None).await;
 
+    // Every master that gets the report derives the same request id, so the audit log gets only one
+    // entry.
+    let verdict = report["verdict"].as_str().unwrap_or("no verdict");
+    let request_id = shared_name(&["report", name.as_str(), verdict]);
+    let target = format!("{name}: {verdict}");
+    api.note_under(Some(request_id), &operator, "drill.end", &target, None).await;
+
+    // Write the file on a blocking thread.
     api.read_in_steps(move |api, _| {
-        let failed = |error: std::io::Error| {
+        let storage_error = |error: std::io::Error| {
             HttpError::new(
                 ApiErrorCode::Internal,
                 format!("the report {name} cannot be kept: {error}; make room, or see the disk"),
             )
         };
 
-        api.reports.keep(&name, &report).map_err(failed)?;
-        let text = |key: &str| report[key].as_str().map(str::to_owned);
-        let scenario = text("scenario");
-        let verdict = text("verdict");
-        let started = text("started");
+        api.reports.keep(&name, &report).map_err(storage_error)?;
+        let string_field = |key: &str| report[key].as_str().map(str::to_owned);
+        let scenario = string_field("scenario");
+        let verdict = string_field("verdict");
+        let started = string_field("started");
         Ok(ReportSummary { name: name.clone(), scenario, verdict, started })
     })
     .await
 }
 
-/// `GET /v1/drills`
+/// Handles `GET /v1/drills`: returns summaries of the drill reports stored on this master.
+///
+/// Fails with `Internal` if the reports cannot be read from disk.
 pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<ReportSummary>> {
     api.read_in_steps(|api, _| {
         let failed = |error: std::io::Error| {
@@ -68,7 +78,10 @@ pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<ReportS
     .await
 }
 
-/// `GET /v1/drills/{name}`
+/// Handles `GET /v1/drills/{name}`: returns one drill report.
+///
+/// Fails with `Invalid` if the name is malformed, with `NotFound` if this master does not have the
+/// report, and with `Internal` if the file cannot be read.
 pub async fn show(
     State(api): State<Arc<Api>>,
     PathPart(name): PathPart,

@@ -1,5 +1,5 @@
-//! Enrolment tokens and `autosign_grains`. The client draws or reads the secrets; masters see their
-//! public keys only.
+//! Routes for enrolment tokens and `autosign_grains`, which get minion keys accepted automatically.
+//! The client generates or reads the secrets. Masters only see the public keys derived from them.
 
 use super::extract::{Fresh, RequestName};
 use super::{Answered, Api};
@@ -12,38 +12,49 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::enrolment::{Enrolment, EnrolmentCommand, EnrolmentRequest, id_of};
 use std::sync::Arc;
 
-/// `GET /v1/enrolments`
+/// Handles `GET /v1/enrolments`: returns all enrolments.
+///
+/// Fails if the tables cannot be read.
 pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<Enrolment>> {
-    api.read(|_, state| Ok(state.enrolments()?)).await
+    api.read(|_, tables| Ok(tables.enrolments()?)).await
 }
 
-/// `POST /v1/enrolments`
+/// Handles `POST /v1/enrolments`: registers the public keys of enrolment secrets and returns their
+/// ids.
+///
+/// Fails if the command cannot be committed or the state machine rejects it.
 pub async fn allow(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    name: RequestName,
+    request_id: RequestName,
     JsonBody(request): JsonBody<EnrolmentRequest>,
 ) -> Answered<Vec<TokenId>> {
-    let name = name.bind(&api, &operator, "enrolment.allow", &request)?;
+    let request_id = request_id.bind(&api, &operator, "enrolment.allow", &request)?;
     let ids = request.keys.iter().map(id_of).collect();
     let command = Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Allow(request)));
-    api.propose(&operator, command, name).await?.applied?;
+    api.propose(&operator, command, request_id).await?.applied?;
     Ok(api.answer(ids))
 }
 
-/// `DELETE /v1/enrolments/{id}`
+/// Handles `DELETE /v1/enrolments/{id}`: revokes an enrolment and returns its id.
+///
+/// Fails if the id is malformed, or if the command cannot be committed or is rejected.
 pub async fn revoke(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(id): PathPart,
-    name: RequestName,
+    request_id: RequestName,
 ) -> Answered<TokenId> {
     let id = id
         .parse::<TokenId>()
         .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
-    let name = name.bind(&api, &operator, "enrolment.revoke", &id)?;
-    api.propose(&operator, Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(id))), name)
-        .await?
-        .applied?;
+    let request_id = request_id.bind(&api, &operator, "enrolment.revoke", &id)?;
+    api.propose(
+        &operator,
+        Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(id))),
+        request_id,
+    )
+    .await?
+    .applied?;
     Ok(api.answer(id))
 }

@@ -1,4 +1,5 @@
-//! Everything that happens, as server-sent events; and how any stream of this API is sent.
+//! The route that streams cluster events as server-sent events (SSE), and the helper that sends all
+//! streams of this API.
 
 use super::Api;
 use crate::http::{HttpError, Operator, Query};
@@ -19,21 +20,28 @@ use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The header with which a client says which event it saw last.
+/// The header in which a reconnecting client sends the id of the last event that it received.
 const LAST_EVENT_HEADER: &str = "last-event-id";
 
-/// How long a stream waits for this master to apply what its client has seen at another one.
+/// The longest time that a new stream waits for this master to apply the log entries that the
+/// client has already seen on another master.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(5);
 
-/// Where a stream begins, for clients that cannot send the header.
+/// The id of the event after which the stream resumes, for clients that cannot send the
+/// `Last-Event-ID` header.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct Begin {
     from: Option<String>,
 }
 
-/// `GET /v1/events`: each event of the log under its place in it as id, with which a client goes on
-/// at any master, by the header `Last-Event-ID` or as `from`. What is in no log (presence) has no
-/// id.
+/// Handles `GET /v1/events`: streams the events that the operator may read.
+///
+/// An event that comes from the Raft log has its log position as its id. A client can resume from
+/// that id at any master, with the `Last-Event-ID` header or the `from` parameter. Presence events
+/// are not in the log and have no id.
+///
+/// Fails with `Invalid` if the id is malformed, and with `Busy` if too many streams are open or
+/// this master does not catch up with the id in time.
 pub async fn events(
     State(api): State<Arc<Api>>,
     Extension(client): Extension<Client>,
@@ -43,8 +51,9 @@ pub async fn events(
     _: Fresh,
 ) -> Result<Response, HttpError> {
     let from = begin(&headers, from)?;
-    let place = api.stream_place(&client)?;
+    let slot = api.stream_place(&client)?;
 
+    // The client may come from a master that is further ahead in the log.
     if let Some(Cursor { revision, .. }) = from
         && api.consensus.reach(LogIndex(revision), CATCH_UP_WITHIN).await.is_err()
     {
@@ -56,26 +65,27 @@ pub async fn events(
         return Err(HttpError::new(ApiErrorCode::Busy, message));
     }
 
+    // Reduce each event to the part that the operator may read.
     let watcher = operator.clone();
-    let seen = api
+    let visible = api
         .watch
         .events(from)
         .filter_map(move |event| std::future::ready(watcher.part_of_event(event)));
 
-    let sent = seen.map(|event| {
-        let sent = SentEvent::default().event("event");
-        let sent = match id_of(&event) {
-            Some(id) => sent.id(id.to_string()),
-            None => sent,
+    let sse = visible.map(|event| {
+        let sse = SentEvent::default().event("event");
+        let sse = match id_of(&event) {
+            Some(id) => sse.id(id.to_string()),
+            None => sse,
         };
-        sent.json_data(&event)
+        sse.json_data(&event)
     });
 
-    Ok(stream(&api, place, operator, sent).into_response())
+    Ok(stream(&api, slot, operator, sse).into_response())
 }
 
-/// The client's last event. The header takes precedence, because a client that reconnects
-/// automatically sends it.
+/// Returns the position of the client's last event, or `None` for a new stream. The header takes
+/// precedence over `from`, because a client that reconnects automatically sends the header.
 fn begin(headers: &HeaderMap, from: Option<String>) -> Result<Option<Cursor>, HttpError> {
     let text = match headers.get(LAST_EVENT_HEADER) {
         Some(value) => Some(String::from_utf8_lossy(value.as_bytes()).into_owned()),
@@ -86,11 +96,11 @@ fn begin(headers: &HeaderMap, from: Option<String>) -> Result<Option<Cursor>, Ht
     parsed.map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))
 }
 
-/// Sends a stream with signs of life until it ends, the client leaves, the token that opened it
-/// ends or the master stops.
+/// Turns `events` into an SSE response with keep-alive messages. The response ends when `events`
+/// ends, the client disconnects, the operator's token expires or is revoked, or the master stops.
 pub(super) fn stream<S>(
     api: &Api,
-    place: Reservation<Client>,
+    slot: Reservation<Client>,
     operator: Operator,
     events: S,
 ) -> Sse<impl Stream<Item = Result<SentEvent, axum::Error>> + use<S>>
@@ -99,16 +109,16 @@ where
 {
     let stop = api.stop.clone();
     let authenticator = api.authenticator.clone();
-    let over = async move {
+    let should_end = async move {
         tokio::select! {
             () = stop.cancelled() => {}
             () = authenticator.until_ended(operator) => {}
         }
     };
 
-    let events = events.take_until(Box::pin(over)).map(move |event| {
-        // The place is the stream's for as long as it lives.
-        let _ = &place;
+    let events = events.take_until(Box::pin(should_end)).map(move |event| {
+        // Capture the reservation, so that the slot stays taken as long as the stream exists.
+        let _ = &slot;
         event
     });
     Sse::new(events)

@@ -1,5 +1,5 @@
-//! Extractors that need the master's state: the request id of a write, and the freshness that a
-//! read asks for.
+//! Axum extractors that need the master's state: the request id of a write, and the freshness that
+//! a read requires.
 
 use crate::http::asking::asking;
 use crate::http::error::HttpError;
@@ -17,17 +17,19 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a query waits for the revision or the confirmation that it asks for.
+/// The longest time that a read waits for the revision or the majority confirmation that it
+/// requires.
 pub const FRESH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long it waits for a confirmation if there is no quorum contact to begin with: a master that
-/// just woke finds it at once, one that is cut off should say so soon.
+/// The longest time that a consistent read waits for confirmation if this master has no contact
+/// with a quorum when the read arrives. A master that has just woken up regains contact at once,
+/// and a partitioned master should fail quickly.
 const CUT_OFF_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The request id that a client sent with a write. Without one an id is drawn, and a retry is
-/// another write.
+/// The request id that a client sent with a write, which makes retries idempotent. If the client
+/// sent none, a random id is used, and a retry counts as a new write.
 ///
-/// Clients choose these ids freely, so a handler gets at the id only by binding it to the caller
+/// Clients choose these ids freely, so a handler can only obtain the id by binding it to the caller
 /// and the request.
 pub struct RequestName(RequestId);
 
@@ -37,14 +39,16 @@ impl RequestName {
         Self(sent)
     }
 
-    /// Returns the id under which `operator` does `action` with these `arguments`.
+    /// Combines the client's id with `operator`, `action` and `arguments` into the id to propose
+    /// with.
     ///
-    /// `arguments` are what the client sent and sends again in a retry, never what a master
-    /// resolved or drew. Their digest goes into the log, so they must not hold a secret that could
-    /// be guessed.
+    /// `arguments` must be exactly what the client sends again in a retry, never values that a
+    /// master resolved or generated. Their digest goes into the log, so they must not contain a
+    /// guessable secret.
     ///
-    /// Fails with `Conflict` if `operator` has used the id for a different request. This master may
-    /// not know that yet; then the state machine refuses the proposal in the same words.
+    /// Fails with `Conflict` if `operator` has used the id for a different request. If this master
+    /// has not applied that request yet, the state machine later rejects the proposal with the same
+    /// error.
     pub fn bind(
         self,
         api: &Api,
@@ -59,8 +63,10 @@ impl RequestName {
         self.bind_to(api, &caller, action, arguments)
     }
 
-    /// Does the same as [`RequestName::bind`] for a machine that joins as a master, which is known
-    /// by its key.
+    /// Binds the id like [`ClientRequestId::bind`], for a machine that is joining as a master. The
+    /// machine is identified by its public key.
+    ///
+    /// Fails with `Conflict` if the machine has used the id for a different request.
     pub fn bind_joiner(self, api: &Api, request: &JoinRequest) -> Result<RequestId, HttpError> {
         self.bind_to(
             api,
@@ -70,6 +76,8 @@ impl RequestName {
         )
     }
 
+    /// Binds the id to `caller` and the request's content, and fails if the tables show that the
+    /// caller has used it for different content.
     fn bind_to(
         self,
         api: &Api,
@@ -102,23 +110,24 @@ impl FromRequestParts<Arc<Api>> for RequestName {
     }
 }
 
-/// Proof that this master's copy is as new as the query asked for with `revision=N` and
-/// `consistent=true`.
+/// Proof that this master's tables are as fresh as the query parameters `revision=N` and
+/// `consistent=true` require. Extracting this value waits until they are.
 pub struct Fresh(());
 
 impl Fresh {
-    /// For a further look of one request, whose first look was as fresh as it asked for.
+    /// Returns a proof without checking anything. Use this only for further reads in a request
+    /// whose first read has already passed the freshness check.
     pub(crate) fn whatever() -> Self {
         Self(())
     }
 }
 
-/// What a query may ask for.
+/// Freshness requirements that any read may specify.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct FreshnessQuery {
-    /// Answer from a copy that has applied at least this revision.
+    /// Wait until this master has applied at least this revision before responding.
     revision: Option<u64>,
-    /// Answer only what a majority confirms to be current.
+    /// Respond only after a majority of masters has confirmed that this master's data is current.
     #[serde(default)]
     consistent: bool,
 }
@@ -127,18 +136,21 @@ impl FromRequestParts<Arc<Api>> for Fresh {
     type Rejection = HttpError;
 
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
-        let Query(wanted) = Query::<FreshnessQuery>::from_request_parts(parts, api).await?;
-        if wanted.consistent {
-            let within =
-                if api.consensus.quorum().contact { FRESH_TIMEOUT } else { CUT_OFF_TIMEOUT }
-                    .min(api.left());
-            api.consensus.confirm(within).await.map_err(unconfirmed)?;
+        let Query(query) = Query::<FreshnessQuery>::from_request_parts(parts, api).await?;
+
+        // For a consistent read, a majority must confirm that this master is up to date.
+        if query.consistent {
+            let has_contact = api.consensus.quorum().contact;
+            let longest = if has_contact { FRESH_TIMEOUT } else { CUT_OFF_TIMEOUT };
+            let timeout = longest.min(api.left());
+            api.consensus.confirm(timeout).await.map_err(unconfirmed)?;
             if let Some(asking) = asking() {
                 asking.confirm();
             }
         }
 
-        if let Some(revision) = wanted.revision {
+        // Wait until this master has applied the revision that the client requires.
+        if let Some(revision) = query.revision {
             match api.consensus.reach(LogIndex(revision), FRESH_TIMEOUT.min(api.left())).await {
                 Ok(()) => {}
                 Err(
@@ -157,7 +169,7 @@ impl FromRequestParts<Arc<Api>> for Fresh {
     }
 }
 
-/// No majority confirmed that this master's copy is current.
+/// Builds the HTTP error for a consistent read that no majority confirmed.
 fn unconfirmed(error: ProposeError) -> HttpError {
     match error {
         ProposeError::Stopped => error.into(),
@@ -172,7 +184,7 @@ fn unconfirmed(error: ProposeError) -> HttpError {
     }
 }
 
-/// This master has not applied `revision` in time.
+/// Builds the HTTP error for a read whose required `revision` this master did not apply in time.
 fn behind(api: &Api, revision: u64) -> HttpError {
     let code =
         if api.consensus.quorum().fresh { ApiErrorCode::Busy } else { ApiErrorCode::NoQuorum };

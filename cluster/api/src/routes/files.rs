@@ -1,4 +1,5 @@
-//! Files and pillar trees: environments, what is in their revisions, and pushes of directories.
+//! Routes for the file and pillar trees: listing environments, browsing their revisions, and
+//! pushing directories.
 
 use super::{Answered, Api};
 use crate::http::{HttpError, JsonBody, Operator, Query};
@@ -26,65 +27,70 @@ use std::sync::Arc;
 use tokio::io::AsyncRead;
 use tokio_util::io::{ReaderStream, StreamReader};
 
-/// Names an environment.
+/// Selects an environment of the file tree or the pillar tree.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Which {
-    /// Files or pillar.
+    /// The tree that the environment belongs to: files or pillar.
     tree: TreeKind,
-    /// Its name.
+    /// The name of the environment.
     environment: Environment,
 }
 
-/// Names a path in a revision.
+/// Selects a path in a revision.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PathQuery {
-    /// The first digits of a revision; the current one by default.
+    /// A prefix of the revision's commit id. Defaults to the current revision.
     at: Option<String>,
-    /// A path, as behind `salt://`.
+    /// The path within the environment, as it is written after `salt://`.
     path: String,
 }
 
-/// Names two revisions.
+/// Selects the two revisions to compare.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct DiffQuery {
-    /// The first digits of the older one; by default the one before `to`.
+    /// A prefix of the older revision's commit id. Defaults to the revision before `to`.
     from: Option<String>,
-    /// The first digits of the newer one; the current one by default.
+    /// A prefix of the newer revision's commit id. Defaults to the current revision.
     to: Option<String>,
 }
 
-/// Names a page of a list that is sorted by path.
+/// Selects a page of a list that is sorted by path.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PageQuery {
-    /// The last path of the page before. A page with fewer than 1,000 entries is the last one.
+    /// The last path of the previous page. A page with fewer than 1,000 entries is the last page.
     after: String,
 }
 
-/// Describes a pushed directory.
+/// The description of a directory that is being pushed.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct PushQuery {
-    /// Git's id of the directory.
+    /// The git tree id of the directory.
     files: ObjectId,
-    /// The blob that lists modes other than 644 and 755, in lines such as `600 ssh/key`.
+    /// The id of the blob that lists file modes other than 644 and 755, in lines such as
+    /// `600 ssh/key`.
     modes: Option<ObjectId>,
-    /// How many git objects the body has: each is its kind, a blank, its size, a zero byte and its
-    /// content.
+    /// The number of git objects in the body. Each object consists of its kind, a space, its size,
+    /// a zero byte and its content.
     count: u32,
-    /// What `/v1/files/offer` answered.
+    /// The id of the content that this push replaces, as returned by `/v1/files/offer`.
     replaces: Option<ObjectId>,
-    /// What changed, in one line.
+    /// A one-line description of the change.
     #[serde(default)]
     subject: String,
 }
 
-/// `GET /v1/files/environments`
+/// Handles `GET /v1/files/environments`: returns each environment with its current revision and the
+/// masters that have that revision.
+///
+/// The handler itself never fails.
 pub async fn environments(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<EnvironmentView>> {
     let records = api.consensus.tables().environments();
     let survey = api.files.survey().await;
     let masters = api.master_list().map(|master_list| master_list.masters).unwrap_or_default();
+
     let view = |EnvironmentRecord { tree, name, current, .. }| {
         let holders = masters
             .iter()
@@ -99,63 +105,76 @@ pub async fn environments(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec
     Ok(api.answer(records.into_iter().map(view).collect()))
 }
 
-/// `GET /v1/files/log`
+/// Handles `GET /v1/files/log`: returns the revisions of an environment.
+///
+/// Fails if the environment does not exist or the operator may not read it.
 pub async fn log(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(which): Query<Which>,
+    Query(environment_query): Query<Which>,
     _: Fresh,
 ) -> Answered<Vec<FileRevision>> {
-    Ok(api.answer(api.browser(&operator, which).log()?))
+    Ok(api.answer(api.browser(&operator, environment_query).log()?))
 }
 
-/// `GET /v1/files/list`
+/// Handles `GET /v1/files/list`: returns one page of the files under a path in a revision.
+///
+/// Fails if the environment or revision does not exist, or the operator may not read it.
 pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(which): Query<Which>,
+    Query(environment_query): Query<Which>,
     Query(query): Query<PathQuery>,
     Query(page): Query<PageQuery>,
     _: Fresh,
 ) -> Answered<Vec<FileView>> {
     Ok(api.answer(
-        api.browser(&operator, which).list(query.at.as_deref(), &query.path, page.after).await?,
+        api.browser(&operator, environment_query)
+            .list(query.at.as_deref(), &query.path, page.after)
+            .await?,
     ))
 }
 
-/// `GET /v1/files/content`
+/// Handles `GET /v1/files/content`: streams the content of one file in a revision.
+///
+/// Fails if the environment, revision or file does not exist, or the operator may not read it.
 pub async fn content(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(which): Query<Which>,
+    Query(environment_query): Query<Which>,
     Query(query): Query<PathQuery>,
     _: Fresh,
 ) -> Result<Response, HttpError> {
     let (size, content, copy) =
-        api.browser(&operator, which).content(query.at.as_deref(), &query.path).await?;
+        api.browser(&operator, environment_query).content(query.at.as_deref(), &query.path).await?;
+
+    // `copy` feeds the file into `content` while the response is being sent.
     api.tasks.spawn(copy);
     let headers =
         [(CONTENT_TYPE, "application/octet-stream".to_owned()), (CONTENT_LENGTH, size.to_string())];
     Ok((headers, body_of(content)).into_response())
 }
 
-/// `GET /v1/files/diff`
+/// Handles `GET /v1/files/diff`: returns one page of the files that differ between two revisions.
+///
+/// Fails if the environment or a revision does not exist, or the operator may not read it.
 pub async fn diff(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(which): Query<Which>,
+    Query(environment_query): Query<Which>,
     Query(query): Query<DiffQuery>,
     Query(page): Query<PageQuery>,
     _: Fresh,
 ) -> Answered<Vec<FileChange>> {
     Ok(api.answer(
-        api.browser(&operator, which)
+        api.browser(&operator, environment_query)
             .diff(query.from.as_deref(), query.to.as_deref(), page.after)
             .await?,
     ))
 }
 
-/// A caller that may push to some environment. Other callers are refused before their body is read.
+/// An extractor for a caller that may push to at least one environment. Other callers are rejected
+/// before their request body is read.
 pub struct MayPush(Pusher);
 
 impl FromRequestParts<Arc<Api>> for MayPush {
@@ -171,7 +190,9 @@ impl FromRequestParts<Arc<Api>> for MayPush {
     }
 }
 
-/// `POST /v1/files/offer`
+/// Handles `POST /v1/files/offer`: tells a client which git objects it must upload for a push.
+///
+/// Fails if the caller may not push to the environment or the offer is invalid.
 pub async fn offer(
     State(api): State<Arc<Api>>,
     MayPush(pusher): MayPush,
@@ -180,7 +201,11 @@ pub async fn offer(
     Ok(api.answer(upload::needs(api.sources(), &pusher, offer).await?))
 }
 
-/// `POST /v1/files/push`
+/// Handles `POST /v1/files/push`: receives the git objects of a directory and publishes the
+/// directory in an environment.
+///
+/// Fails if the caller may not push there, if the upload is rejected or cannot be committed, or if
+/// the master stops meanwhile.
 pub async fn push(
     State(api): State<Arc<Api>>,
     MayPush(pusher): MayPush,
@@ -196,7 +221,10 @@ pub async fn push(
     Ok(api.answer(pushed.await??))
 }
 
-/// `POST /v1/files/remove`
+/// Handles `POST /v1/files/remove`: removes the files that the given sources contribute to an
+/// environment.
+///
+/// Fails if the caller may not push there or the change cannot be committed.
 pub async fn remove(
     State(api): State<Arc<Api>>,
     MayPush(pusher): MayPush,
@@ -205,31 +233,40 @@ pub async fn remove(
     Ok(api.answer(api.sources().remove(&pusher, request).await?))
 }
 
-/// `POST /v1/files/update`
+/// Handles `POST /v1/files/update`: updates from the configured file sources now, and returns the
+/// problems that occurred.
+///
+/// Only callers that may push get here. The handler itself never fails.
 pub async fn update(State(api): State<Arc<Api>>, _: MayPush) -> Answered<Vec<String>> {
     Ok(api.answer(api.followers.update().await))
 }
 
 impl Api {
+    /// Returns the service that publishes files from pushes and other sources.
     pub(super) fn sources(&self) -> &Arc<Sources> {
         &self.followers.sources
     }
 
+    /// Returns the identity and the current permissions with which `operator` pushes or browses
+    /// files.
     pub(super) fn pusher(&self, operator: &Operator) -> Pusher {
         let grant = match operator.token {
-            // A token that was revoked a moment ago is an operator without any right.
+            // If the token was revoked a moment ago, fall back to a bare operator grant, which has
+            // no permissions.
             Some(id) => self
                 .consensus
                 .tables()
                 .token(id)
-                .map_or(Grant::of(Role::Operator), |held| held.record.grant),
+                .map_or(Grant::of(Role::Operator), |token| token.record.grant),
             None => Grant::of(operator.role),
         };
         Pusher { actor: operator.actor(), grant }
     }
 
-    /// Runs a push to its end even if its client goes away: otherwise git would work on after the
-    /// push gave up its turn.
+    /// Runs `work` in a background task, so that it finishes even if the client disconnects.
+    /// Otherwise a cancelled push would release its permit while its git process is still running.
+    ///
+    /// Fails with `Unknown` if the master stops first or the task panics.
     pub(super) async fn detached<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
@@ -241,15 +278,18 @@ impl Api {
         })
     }
 
+    /// Returns a read-only view of an environment, with the permissions of `operator`.
     fn browser(&self, operator: &Operator, Which { tree, environment }: Which) -> Browser<'_> {
         Browser { sources: self.sources(), reader: self.pusher(operator), tree, environment }
     }
 }
 
+/// Adapts an HTTP request body to an `AsyncRead`.
 pub(super) fn reader_of(body: Body) -> Box<dyn AsyncRead + Send + Unpin> {
     Box::new(StreamReader::new(body.into_data_stream().map_err(std::io::Error::other)))
 }
 
+/// Adapts `reader` to a streamed HTTP response body.
 pub(super) fn body_of(reader: impl AsyncRead + Send + 'static) -> Body {
     Body::from_stream(ReaderStream::with_capacity(reader, 64 * 1024))
 }

@@ -1,19 +1,21 @@
-//! The glob by which a client filters a list of keys, minions, jobs or audit entries.
+//! Glob filters for lists of keys, minions, jobs or audit entries.
 
 use crate::http::HttpError;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::limits::TARGET_GLOB_BYTES_MAX;
 use saltern_wire::target::{Budget, Glob, OverBudget};
 
-/// A glob with one budget for the whole list. The budget is small, so a filter may run on a
-/// runtime's thread or while apply waits.
+/// A client's glob, with a single budget of matching steps for an entire list. The budget is small,
+/// so a filter may run on an async worker thread or while it blocks the applying of log entries.
 pub(crate) struct GlobFilter {
     glob: Glob,
     budget: Budget,
 }
 
 impl GlobFilter {
-    /// Compiles `pattern`. Refuses one that is empty or too long.
+    /// Compiles `pattern`.
+    ///
+    /// Fails with `Invalid` if the pattern is blank, too long or too expensive.
     pub(crate) fn new(pattern: &str) -> Result<Self, HttpError> {
         if pattern.trim().is_empty() || pattern.len() > TARGET_GLOB_BYTES_MAX {
             let message = format!(
@@ -29,12 +31,16 @@ impl GlobFilter {
         Ok(Self { glob, budget })
     }
 
-    /// Returns whether `text` fits. Refuses the request once the budget is spent.
+    /// Returns whether `text` matches the glob.
+    ///
+    /// Fails with `Invalid` once the budget is used up.
     pub(crate) fn matches(&mut self, text: &str) -> Result<bool, HttpError> {
         self.glob.matches_within(text, &mut self.budget).map_err(too_expensive)
     }
 
-    /// Returns the `items` whose `text` fits.
+    /// Returns the items for which `text(item)` matches the glob.
+    ///
+    /// Fails with `Invalid` once the budget is used up.
     pub(crate) fn select<'a, T>(
         &mut self,
         items: &'a [T],

@@ -1,8 +1,9 @@
-//! `/git/files` and `/git/pillar` for git clients, and `/git/update` for the webhooks of forges.
+//! Routes for git's smart HTTP protocol (`/git/files` and `/git/pillar`), and for webhooks from git
+//! hosting services (`/git/update`).
 //!
-//! Only here may a token come as the password of Basic authentication. Browsers remember such
-//! passwords, so a push needs git's media type, which no page of another site can send. Refusals
-//! are plain text, which git shows as `remote:` lines.
+//! Only these routes accept an API token as the password of Basic authentication. Browsers remember
+//! such passwords, so a push must carry git's media type, which a page from another site cannot
+//! send. Errors are plain text, which git prints as `remote:` lines.
 
 use super::Api;
 use super::files::{body_of, reader_of};
@@ -27,6 +28,7 @@ struct RefsQuery {
     service: Service,
 }
 
+/// Builds the router for the git routes, including their authentication.
 pub(super) fn router(api: &Api) -> Router<Arc<Api>> {
     Router::new()
         .route("/git/{tree}/info/refs", get(refs))
@@ -36,6 +38,8 @@ pub(super) fn router(api: &Api) -> Router<Arc<Api>> {
         .route_layer(from_fn(translate))
 }
 
+/// Handles `GET /git/{tree}/info/refs`: advertises the branches of a tree, which is the first step
+/// of a git fetch or push.
 async fn refs(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -47,6 +51,7 @@ async fn refs(
     Ok(answer(media_type(service, "advertisement"), refs.into()))
 }
 
+/// Handles the second step of a git fetch (`git-upload-pack`) or push (`git-receive-pack`).
 async fn serve(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -54,6 +59,7 @@ async fn serve(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, HttpError> {
+    // Requiring git's media type prevents cross-site requests from a browser.
     let expected = media_type(service, "request");
     if headers.get(CONTENT_TYPE).is_none_or(|given| *given != expected) {
         return Err(HttpError::new(
@@ -77,8 +83,10 @@ async fn serve(
     Ok(answer(media_type(service, "result"), result))
 }
 
-/// Any token will do, and the body is not read: the call only brings forward what the interval
-/// would do.
+/// Handles `POST /git/update`: fetches the git remotes ahead of schedule.
+///
+/// Any valid token is sufficient and the body is ignored, because the periodic update would do the
+/// same later. Fails with `NotFound` if this master has no remotes.
 async fn webhook(State(api): State<Arc<Api>>) -> Result<StatusCode, HttpError> {
     if api.followers.handle_webhook() {
         return Ok(StatusCode::ACCEPTED);
@@ -89,6 +97,8 @@ async fn webhook(State(api): State<Arc<Api>>) -> Result<StatusCode, HttpError> {
     ))
 }
 
+/// Parses the repository name in a URL, with or without `.git`, as the file tree or the pillar
+/// tree.
 fn tree_of(name: &str) -> Result<TreeKind, HttpError> {
     let tree = name.strip_suffix(".git").unwrap_or(name).parse::<TreeKind>();
     tree.map_err(|error| HttpError::new(ApiErrorCode::NotFound, error.to_string()))
@@ -98,21 +108,24 @@ fn media_type(service: Service, part: &str) -> String {
     format!("application/x-{}-{part}", service.as_str())
 }
 
+/// Builds an uncacheable response with the given content type.
 fn answer(media_type: String, body: Body) -> Response {
     ([(CONTENT_TYPE, media_type), (CACHE_CONTROL, "no-store".into())], body).into_response()
 }
 
-/// Translates a password into a bearer token, and a refusal into plain text.
+/// Adapts the API's conventions to git clients, as a middleware. Turns a Basic password into a
+/// bearer token, and a JSON error response into plain text.
 async fn translate(mut request: Request, next: Next) -> Response {
-    let Some(shown) = request.headers().get(AUTHORIZATION) else {
-        // Git always begins like this, so it is neither logged nor counted as a failed attempt.
+    let Some(authorization) = request.headers().get(AUTHORIZATION) else {
+        // Git always sends its first request without credentials, so this is neither logged nor
+        // counted as a failed login.
         return refusal(
             StatusCode::UNAUTHORIZED,
             "give any user name, and an API token as the password",
         );
     };
 
-    if let Some(bearer) = as_bearer(shown) {
+    if let Some(bearer) = as_bearer(authorization) {
         request.headers_mut().insert(AUTHORIZATION, bearer);
     }
 
@@ -130,13 +143,17 @@ async fn translate(mut request: Request, next: Next) -> Response {
     }
 }
 
+/// Converts a Basic `Authorization` header into a Bearer header whose token is the password.
+/// Returns `None` if the header is not valid Basic authentication.
 fn as_bearer(basic: &HeaderValue) -> Option<HeaderValue> {
-    let pair =
-        String::from_utf8(BASE64_STANDARD.decode(basic.as_bytes().strip_prefix(b"Basic ")?).ok()?)
-            .ok()?;
-    format!("Bearer {}", pair.split_once(':')?.1).try_into().ok()
+    let encoded = basic.as_bytes().strip_prefix(b"Basic ")?;
+    let decoded = String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok()?;
+    let (_user, password) = decoded.split_once(':')?;
+    format!("Bearer {password}").try_into().ok()
 }
 
+/// Builds a plain-text error response. A 401 also gets the challenge that makes git prompt for
+/// credentials.
 fn refusal(status: StatusCode, message: &str) -> Response {
     let challenge = (status == StatusCode::UNAUTHORIZED)
         .then_some([(WWW_AUTHENTICATE, "Basic realm=\"saltern\"")]);

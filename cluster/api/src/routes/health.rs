@@ -1,8 +1,8 @@
-//! Liveness, readiness and metrics, for probes and scrapers.
+//! Routes for liveness probes, readiness probes and metrics scrapers.
 //!
-//! `/livez` says that the process answers and depends on nothing else: restarting a master that has
-//! lost its quorum would make things worse. `/readyz` says whether this master is one to send
-//! operators and minions to.
+//! `/livez` only shows that the process responds. It depends on nothing else, because restarting a
+//! master that has lost its quorum would make things worse. `/readyz` shows whether operators and
+//! minions should be sent to this master.
 
 use crate::http::error::HttpError;
 use crate::routes::Api;
@@ -17,31 +17,32 @@ use saltern_wire::master::MasterState;
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// Entries that a ready master may lack: below the noise of a busy cluster, and read in well under
-/// a second.
+/// The maximum number of log entries by which a master may lag and still be ready. A busy cluster
+/// lags by this much in normal operation, and catching up takes well under a second.
 const LAG_READY_MAX: u64 = 1000;
 
-/// One thing that readiness depends on.
+/// The result of one readiness check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Check {
-    /// Its name.
+    /// The name of the check, as shown by `/readyz`.
     pub name: &'static str,
-    /// What is wrong, if it is not met.
+    /// The reason why the check failed, or `None` if it passed.
     pub fault: Option<String>,
 }
 
-/// `GET /livez`
+/// Handles `GET /livez`: always responds with `ok`.
 pub async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// `GET /readyz`, with every check by name if the query says `verbose`.
+/// Handles `GET /readyz`: responds with success only if all readiness checks pass. With the query
+/// parameter `verbose`, the response lists every check by name.
 pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
-    let own = api
+    let own_state = api
         .master_list()
         .and_then(|master_list| master_list.master(api.consensus.id()).map(|master| master.state));
-    let checks = checks(&api.consensus.status(), own, &api.consensus.space().room());
-    let faults: Vec<String> = checks
+    let checks = checks(&api.consensus.status(), own_state, &api.consensus.space().room());
+    let failures: Vec<String> = checks
         .iter()
         .filter_map(|check| Some(format!("{}: {}", check.name, check.fault.as_ref()?)))
         .collect();
@@ -49,23 +50,25 @@ pub async fn readyz(State(api): State<Arc<Api>>, uri: Uri) -> Response {
     let verbose = uri.query().is_some_and(|query| {
         query.split('&').any(|part| part.split('=').next() == Some("verbose"))
     });
-    match (verbose, faults.is_empty()) {
+    match (verbose, failures.is_empty()) {
         (true, ready) => {
             let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
             (status, report(&checks)).into_response()
         }
         (false, true) => "ok\n".into_response(),
         (false, false) => {
-            let message = format!("not ready: {}", faults.join("; "));
+            let message = format!("not ready: {}", failures.join("; "));
             HttpError::new(ApiErrorCode::NoQuorum, message).into_response()
         }
     }
 }
 
-/// Everything that readiness depends on. `own` is this master's state in the master list, `room`
-/// what its disk has left.
-pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &DiskSpace) -> Vec<Check> {
-    let quorum = (!raft.quorum.fresh).then(|| match raft.quorum.stale_ms {
+/// Runs the readiness checks: this master has contact with a quorum, has caught up with the log, is
+/// not draining, and has enough disk space.
+///
+/// `own_state` is this master's state in the master list, or `None` if it is not listed.
+pub fn checks(raft: &RaftStatus, own_state: Option<MasterState>, disk: &DiskSpace) -> Vec<Check> {
+    let quorum_failure = (!raft.quorum.fresh).then(|| match raft.quorum.stale_ms {
         Some(ms) => format!("no contact to a majority of the masters for {ms} ms"),
         None => "no contact to a majority of the masters".into(),
     });
@@ -73,7 +76,7 @@ pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &DiskSpace) -> 
     let newest =
         raft.members.iter().filter_map(|member| member.last_log).chain([raft.last_log]).max();
     let lag = newest.unwrap_or(0).saturating_sub(raft.applied);
-    let caught_up = match own {
+    let lag_failure = match own_state {
         None => Some("this master is not in the master list that it has applied".into()),
         Some(MasterState::Joining) => Some("this master is joining".into()),
         Some(MasterState::Active | MasterState::Draining) if lag > LAG_READY_MAX => {
@@ -82,27 +85,29 @@ pub fn checks(raft: &RaftStatus, own: Option<MasterState>, room: &DiskSpace) -> 
         Some(MasterState::Active | MasterState::Draining) => None,
     };
 
-    let draining = (own == Some(MasterState::Draining))
+    let draining_failure = (own_state == Some(MasterState::Draining))
         .then(|| "this master gives its minions away".to_owned());
 
-    // Returns wait on the minions; a master that takes no jobs is none to send operators to.
-    let full = (room.level() >= Level::Critical).then(|| {
+    // With a critically full disk the master accepts no jobs, so operators should not be sent to
+    // it. Job returns wait on the minions meanwhile.
+    let disk_failure = (disk.level() >= Level::Critical).then(|| {
         let mib = |bytes: u64| bytes / (1024 * 1024);
         format!(
             "{} MiB are free, {} MiB are to be kept free: make room on the disk",
-            mib(room.free_bytes),
-            mib(room.reserve_bytes)
+            mib(disk.free_bytes),
+            mib(disk.reserve_bytes)
         )
     });
 
     vec![
-        Check { name: "quorum", fault: quorum },
-        Check { name: "caught_up", fault: caught_up },
-        Check { name: "not_draining", fault: draining },
-        Check { name: "disk_space", fault: full },
+        Check { name: "quorum", fault: quorum_failure },
+        Check { name: "caught_up", fault: lag_failure },
+        Check { name: "not_draining", fault: draining_failure },
+        Check { name: "disk_space", fault: disk_failure },
     ]
 }
 
+/// Formats the checks for `/readyz?verbose`, one on each line.
 fn report(checks: &[Check]) -> String {
     let mut text = String::new();
     for check in checks {
@@ -115,7 +120,7 @@ fn report(checks: &[Check]) -> String {
     text
 }
 
-/// `GET /metrics`
+/// Handles `GET /metrics`: returns all metrics in the OpenMetrics text format.
 pub async fn metrics(State(api): State<Arc<Api>>) -> Response {
     match api.metrics.render(&api) {
         Ok(text) => {
@@ -130,7 +135,7 @@ pub async fn metrics(State(api): State<Arc<Api>>) -> Response {
     }
 }
 
-/// Counts every answered request.
+/// Records the status and the duration of every request in the metrics, as a middleware.
 pub async fn count(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
     let begun = api.io.clock.monotonic();
     let response = next.run(request).await;

@@ -1,4 +1,4 @@
-//! One minion's part of a job: `GET /v1/jobs/{jid}/history?minion=`.
+//! The route that shows the history of a job on one minion.
 
 use super::job::no_such_job;
 use super::{Answered, Api};
@@ -14,30 +14,34 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// Whose part.
+/// Selects the minion whose history of the job is returned.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct Part {
     pub(crate) minion: MinionId,
 }
 
-/// `GET /v1/jobs/{jid}/history?minion=`
+/// Handles `GET /v1/jobs/{jid}/history?minion=`: returns the steps that a job went through on one
+/// minion.
+///
+/// Fails if the jid is malformed or the operator may not read the minion. Fails with `NotFound` if
+/// there is no such job, and with `NoMatch` if the job did not target the minion.
 pub async fn tell(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
-    Query(part): Query<Part>,
+    Query(query): Query<Part>,
     _: Fresh,
 ) -> Answered<JobHistory> {
     let jid: JobId = jid.parse()?;
-    let minion = part.minion;
+    let minion = query.minion;
     operator.look_at(&minion)?;
 
-    api.read(move |api, state| {
-        let master_list = master_list_of(state);
+    api.read(move |api, tables| {
+        let master_list = master_list_of(tables);
         let whereabouts = api.presence.where_is(&minion);
-        match known(state, whereabouts, master_list.as_ref(), jid, &minion)? {
+        match known(tables, whereabouts, master_list.as_ref(), jid, &minion)? {
             Some(known) => Ok(history(&known)),
-            None if state.job(&jid)?.is_none() => Err(no_such_job(jid)),
+            None if tables.job(&jid)?.is_none() => Err(no_such_job(jid)),
             None => {
                 let message = format!(
                     "{minion} was not among the targets of {jid}: \

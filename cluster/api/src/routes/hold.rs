@@ -1,9 +1,9 @@
-//! Pausing and resuming a batch job, and killing any job.
+//! Routes for pausing and resuming a batch job, and for killing any job.
 //!
-//! A kill has two halves. Minions that have not accepted the job are no longer offered it: the
-//! truth decides that, and it holds once the request is answered. Minions that have it may be
-//! running it, and only they can stop it: a second job asks them to, and its returns give the
-//! outcome.
+//! A kill has two parts. First, a command in the Raft log ends the job for the minions that have
+//! not accepted it. That takes effect before the request returns. Second, minions that already have
+//! the job may be running it, and only they can stop it. A second job tells them to do so, and its
+//! returns show the outcome.
 
 use super::job::{no_such_job, submitted_before};
 use super::{Answered, Api, step_name};
@@ -20,51 +20,61 @@ use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use std::sync::Arc;
 
-/// The step of a kill that holds turns back while it is looked up who has it.
+/// The request step of a kill that pauses a batch, so that no further minion starts the job while
+/// the kill determines which minions have it.
 const STEP_HOLD: u32 = 2;
 
-/// The step of a kill that ends the job for those who have not accepted it. Every kill takes it, so
-/// it has the request's own name.
+/// The request step of a kill that ends the job for minions that have not accepted it. Every kill
+/// has this step, so it is step 0, which uses the request's own id.
 const STEP_END: u32 = 0;
 
-/// The step of a kill that asks minions to stop the job.
+/// The request step of a kill that submits a second job, which tells minions to stop the first.
 const STEP_STOP: u32 = 1;
 
-/// `POST /v1/jobs/{jid}/pause`
+/// Handles `POST /v1/jobs/{jid}/pause`: stops starting a batch job on further minions.
+///
+/// Fails if the job does not exist or is not a batch job, or if the command is rejected or cannot
+/// be committed.
 pub async fn pause(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
-    name: RequestName,
+    request_id: RequestName,
 ) -> Answered<BatchView> {
-    hold(&api, jid.parse()?, true, &operator, name).await
+    hold(&api, jid.parse()?, true, &operator, request_id).await
 }
 
-/// `POST /v1/jobs/{jid}/resume`
+/// Handles `POST /v1/jobs/{jid}/resume`: continues a paused batch job.
+///
+/// Fails if the job does not exist or is not a batch job, or if the command is rejected or cannot
+/// be committed.
 pub async fn resume(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
-    name: RequestName,
+    request_id: RequestName,
 ) -> Answered<BatchView> {
-    hold(&api, jid.parse()?, false, &operator, name).await
+    hold(&api, jid.parse()?, false, &operator, request_id).await
 }
 
+/// Pauses or resumes the batch job `jid` and returns the new status of its batch.
 async fn hold(
     api: &Arc<Api>,
     jid: JobId,
     paused: bool,
     operator: &Operator,
-    name: RequestName,
+    request_id: RequestName,
 ) -> Answered<BatchView> {
-    let name = name.bind(api, operator, if paused { "job.pause" } else { "job.resume" }, &jid)?;
+    let request_id =
+        request_id.bind(api, operator, if paused { "job.pause" } else { "job.resume" }, &jid)?;
     let by = operator.name.clone();
-    let committed =
-        api.propose(operator, Command::Job(JobCommand::Pause { jid, paused, by }), name).await?;
+    let committed = api
+        .propose(operator, Command::Job(JobCommand::Pause { jid, paused, by }), request_id)
+        .await?;
     committed.applied?;
 
-    let held = api.consensus.tables().job(&jid)?.ok_or_else(|| no_such_job(jid))?;
-    let batch = held.batch.ok_or_else(|| {
+    let job = api.consensus.tables().job(&jid)?.ok_or_else(|| no_such_job(jid))?;
+    let batch = job.batch.ok_or_else(|| {
         HttpError::new(
             ApiErrorCode::Conflict,
             format!("the job {jid} went to all of its minions at once"),
@@ -73,100 +83,118 @@ async fn hold(
     Ok(api.answer(batch))
 }
 
-/// `POST /v1/jobs/{jid}/kill`
+/// Handles `POST /v1/jobs/{jid}/kill`: ends a job for the minions that have not started it, and
+/// submits a second job that stops it on the others.
+///
+/// Fails with `NotFound` if there is no such job, and with `Conflict` if it has already ended on
+/// every minion. Also fails if the operator may read none of its minions, or if a step cannot be
+/// committed.
 pub async fn kill(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(jid): PathPart,
-    name: RequestName,
+    request_id: RequestName,
 ) -> Answered<Killed> {
     let jid: JobId = jid.parse()?;
-    let name = name.bind(&api, &operator, "job.kill", &jid)?;
-    if let Some(submitted) = submitted_before(&api, step_name(name, STEP_STOP))? {
-        let spared = spared(&api, jid)?;
+    let request_id = request_id.bind(&api, &operator, "job.kill", &jid)?;
+
+    // If this is a retry of a kill that completed, return the earlier result.
+    if let Some(submitted) = submitted_before(&api, step_name(request_id, STEP_STOP))? {
+        let not_started = spared(&api, jid)?;
         return Ok(api.answer(Killed {
             killed: jid,
-            not_started: spared,
+            not_started,
             jid: Some(submitted.jid),
             targeted: submitted.targeted,
         }));
     }
 
-    let ended = api.consensus.tables().answer_to(step_name(name, STEP_END))?;
+    // An earlier attempt may have ended the job without getting as far as the stop job.
+    let ended = api.consensus.tables().answer_to(step_name(request_id, STEP_END))?;
     let ended_before = ended.map(|(_, applied)| applied).transpose()?.is_some();
     if api.consensus.tables().batch_of(&jid).is_some_and(|batch| batch.status.end_reason.is_none())
         && !ended_before
     {
-        // Pause first: a minion whose turn came between the read and the kill would run the job and
-        // not be asked to stop. If the pause is refused, the job has ended meanwhile and no more
-        // turns come.
-        let hold = Command::Job(JobCommand::Pause { jid, paused: true, by: operator.name.clone() });
-        let _ = api.propose(&operator, hold, step_name(name, STEP_HOLD)).await?;
+        // Pause the batch first. Otherwise a minion could get a slot between the read below and the
+        // kill, and would run the job without being told to stop. If the pause is rejected, the job
+        // has already ended and gives out no more slots.
+        let pause_command =
+            Command::Job(JobCommand::Pause { jid, paused: true, by: operator.name.clone() });
+        let _ = api.propose(&operator, pause_command, step_name(request_id, STEP_HOLD)).await?;
     }
 
-    let before = api.consensus.tables().progress(&jid)?;
-    if before.is_empty() {
+    let progress_by_minion = api.consensus.tables().progress(&jid)?;
+    if progress_by_minion.is_empty() {
         return Err(no_such_job(jid));
     }
-    if !before.iter().any(|(_, minion, _)| operator.sees(minion)) {
+    if !progress_by_minion.iter().any(|(_, minion, _)| operator.sees(minion)) {
         operator.look_at_all(&format!("the job {jid}, which is for others"))?;
     }
 
-    let running = before.iter().filter(|(.., progress)| may_run(*progress, ended_before));
+    // Find the minions that may be running the job, and those still queued for a batch slot.
+    let running =
+        progress_by_minion.iter().filter(|(.., progress)| may_run(*progress, ended_before));
     let running: RoaringBitmap = running.map(|(ordinal, ..)| ordinal.0).collect();
-    let untold = before.iter().filter(|(.., progress)| *progress == Progress::Held).count();
-    if running.is_empty() && untold == 0 && !ended_before {
+    let queued =
+        progress_by_minion.iter().filter(|(.., progress)| *progress == Progress::Held).count();
+    if running.is_empty() && queued == 0 && !ended_before {
         return Err(HttpError::new(
             ApiErrorCode::Conflict,
             format!("the job {jid} has ended on every minion"),
         ));
     }
 
+    // End the job for the minions that have not accepted it.
     if !ended_before {
         let command = Command::Job(JobCommand::End { jid, by: operator.name.clone() });
-        api.propose(&operator, command, step_name(name, STEP_END)).await?.applied?;
+        api.propose(&operator, command, step_name(request_id, STEP_END)).await?.applied?;
     }
 
-    let spared = spared(&api, jid)?;
+    let not_started = spared(&api, jid)?;
     if running.is_empty() {
         return Ok(api.answer(Killed {
             killed: jid,
-            not_started: spared,
+            not_started,
             jid: None,
             targeted: Vec::new(),
         }));
     }
 
+    // Tell the remaining minions to stop the job.
     let (submitted, _) = api
         .jobs
-        .kill(jid, running, operator.actor(), step_name(name, STEP_STOP), api.left())
+        .kill(jid, running, operator.actor(), step_name(request_id, STEP_STOP), api.left())
         .await?;
 
     Ok(api.answer(Killed {
         killed: jid,
-        not_started: spared,
+        not_started,
         jid: Some(submitted.jid),
         targeted: submitted.targeted,
     }))
 }
 
-/// Whether a minion may run a job that stands so with it. One that was not heard to accept it may
-/// all the same: pure functions are not accepted, and the word may be on its way. Where nothing
-/// runs, the kill says so. If an earlier attempt at this very kill ended the job and came no
-/// further, those who were waiting then count as killed by now, and have not been asked to stop.
+/// Returns whether a minion with this `progress` may be running the job, and so must be told to
+/// stop.
+///
+/// A `Waiting` minion counts, because jobs with pure functions are never reported as accepted, and
+/// an acceptance may still be in transit. A minion that is not running the job simply reports that.
+///
+/// `ended_before` means that an earlier attempt of the same kill ended the job and got no further.
+/// The minions that were waiting then are now marked `Killed`, but have not been told to stop.
 fn may_run(progress: Progress, ended_before: bool) -> bool {
     matches!(progress, Progress::Waiting | Progress::Accepted)
         || (ended_before && progress == Progress::Killed)
 }
 
-/// How many are not offered the job any more: those for whom it was ended, and those of whom the
-/// next ticks do that.
+/// Counts the minions that are no longer offered the killed job. These are the minions already
+/// marked as killed, plus the queued ones that the next ticks will mark.
 fn spared(api: &Api, jid: JobId) -> Result<u32, HttpError> {
-    let standing = api.consensus.tables().progress(&jid)?;
-    let spared = standing
+    let progress_by_minion = api.consensus.tables().progress(&jid)?;
+    let not_started = progress_by_minion
         .iter()
         .filter(|(_, _, progress)| matches!(progress, Progress::Killed | Progress::Held));
-    Ok(cast::saturating::<u32>(spared.count()))
+    Ok(cast::saturating::<u32>(not_started.count()))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Jobs: submit, list, show, watch.
+//! Routes for submitting, listing, showing and watching jobs.
 
 use super::event::stream;
 use super::filter::GlobFilter;
@@ -27,70 +27,78 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// Jobs in a page when the query does not say.
+/// The number of jobs in a page if the query gives no limit.
 const PAGE_DEFAULT: usize = 100;
 
-/// Most jobs in a page: a page is one answer, held in memory.
+/// The maximum number of jobs in a page. A page is a single response and is held in memory.
 const PAGE_MAX: usize = 1000;
 
-/// Most bytes of returns in one answer; it is held in memory twice.
+/// The maximum total size of the returns in one response, in bytes. The response is held in memory
+/// twice.
 const VIEW_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Most bytes of jobs in a page, within one job: what a page of ordinary jobs never has.
+/// The size in bytes at which a page of jobs is cut short. The last job may exceed it. A page of
+/// ordinary jobs never gets this large.
 const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Jobs that are read at one time for a page: with the longest arguments they are what memory
-/// bears.
+/// The number of jobs that are read from the tables at once while a page is built. This many jobs
+/// still fit in memory if all have the longest allowed arguments.
 const PAGE_STEP: usize = 64;
 
-/// Jobs that are looked through for one page: an operator who sees few of them gets a short one
-/// that says where to go on.
+/// The maximum number of jobs that are scanned for one page. If few of them match or are readable,
+/// the operator gets a short page with a cursor for continuing.
 const LOOKED_AT_MAX: usize = 4 * PAGE_MAX;
 
-/// How long before its opening a job may have been named: far longer than a proposal lives.
+/// An upper bound on the time between generating a jid and opening its job. It is far longer than
+/// the lifetime of a proposal.
 const MINTED_BEFORE_MAX: std::time::Duration = std::time::Duration::from_secs(600);
 
-/// What a list may be asked for.
+/// Filters and paging for the list of jobs.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct Page {
     pub(crate) limit: Option<usize>,
     pub(crate) before: Option<JobId>,
     #[serde(default)]
     pub(crate) active: bool,
-    /// A glob of ids.
+    /// Only jobs that target a minion whose id matches this glob.
     pub(crate) minion: Option<String>,
-    /// A glob of functions.
+    /// Only jobs whose function matches this glob.
     pub(crate) function: Option<String>,
     pub(crate) user: Option<String>,
     pub(crate) since: Option<LogicalTime>,
     pub(crate) until: Option<LogicalTime>,
 }
 
-/// Which returns of a job are asked for.
+/// Selects a page of a job's returns.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct ReturnPage {
     after: Option<Ordinal>,
 }
 
-/// `POST /v1/jobs`
+/// Handles `POST /v1/jobs`: submits a job and returns its jid and the targeted minions. A retry
+/// with the same request id returns the original job.
+///
+/// Fails if the job is invalid or not permitted, if its target cannot be resolved, or if it cannot
+/// be committed before the deadline.
 pub async fn submit(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    name: RequestName,
+    request_id: RequestName,
     headers: HeaderMap,
     JsonBody(submit): JsonBody<Submit>,
 ) -> Answered<Submitted> {
-    // One that cannot be read is passed over, as the recommendation says.
+    // A malformed `traceparent` header is ignored, as W3C Trace Context recommends.
     let trace =
         headers.get(TRACE_HEADER).and_then(|text| text.to_str().ok()?.parse::<TraceParent>().ok());
-    let name = name.bind(&api, &operator, "job.start", &submit)?;
-    if let Some(submitted) = submitted_before(&api, name)? {
+
+    let request_id = request_id.bind(&api, &operator, "job.start", &submit)?;
+    if let Some(submitted) = submitted_before(&api, request_id)? {
         return Ok(api.answer(submitted));
     }
 
     let function = submit.function.clone();
     let (submitted, _) =
-        api.jobs.submit_as(operator.actor(), trace.clone(), submit, name, api.left()).await?;
+        api.jobs.submit_as(operator.actor(), trace.clone(), submit, request_id, api.left()).await?;
     let jid = submitted.jid;
     let minions = submitted.targeted.len();
     let trace = trace.as_ref().map(TraceParent::trace);
@@ -98,26 +106,33 @@ pub async fn submit(
     Ok(api.answer(submitted))
 }
 
-/// What the submission of this name brought before: by now its target may mean something else, or
-/// nothing.
-pub(super) fn submitted_before(api: &Api, name: RequestId) -> Result<Option<Submitted>, HttpError> {
-    Ok(match api.consensus.tables().answer_to(name)? {
+/// Returns the job that an earlier request with this id opened, or `None` if there is none.
+///
+/// A retry must check this first, because its target may by now match other minions or none at all.
+pub(super) fn submitted_before(
+    api: &Api,
+    request_id: RequestId,
+) -> Result<Option<Submitted>, HttpError> {
+    Ok(match api.consensus.tables().answer_to(request_id)? {
         Some((_, Ok(Reply::Opened { jid, minions }))) => {
             Some(submitted(api.consensus.tables(), jid, minions))
         }
-        // Anything else is settled by the truth, which is asked again.
+        // For any other result the caller proposes again, and the state machine decides.
         Some(_) | None => None,
     })
 }
 
-/// `GET /v1/jobs`
+/// Handles `GET /v1/jobs`: returns one page of the jobs that match the query and that the operator
+/// may read, newest first.
+///
+/// Fails with `Invalid` if the limit is out of range or a glob is unusable.
 pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(page): Query<Page>,
+    Query(query): Query<Page>,
     _: Fresh,
 ) -> Answered<JobPage> {
-    let limit = page.limit.unwrap_or(PAGE_DEFAULT);
+    let limit = query.limit.unwrap_or(PAGE_DEFAULT);
     if !(1..=PAGE_MAX).contains(&limit) {
         let message = format!(
             "a page of {limit} jobs: ask for 1 to {PAGE_MAX}, and for the rest with `before`"
@@ -125,61 +140,68 @@ pub async fn list(
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
 
-    api.read(move |_, state| {
-        let named =
-            page.minion.as_deref().map(|glob| named_minions(state, glob, &operator)).transpose()?;
-        job_page(state, named.or_else(|| operator.seen(state)).as_ref(), &page, limit)
+    api.read(move |_, tables| {
+        let matching = query
+            .minion
+            .as_deref()
+            .map(|glob| named_minions(tables, glob, &operator))
+            .transpose()?;
+        job_page(tables, matching.or_else(|| operator.seen(tables)).as_ref(), &query, limit)
     })
     .await
 }
 
-/// Returns the ordinals of the present and former minions that fit `glob` and that `operator` may
+/// Returns the ordinals of the current and former minions that match `glob` and that `operator` may
 /// read.
 fn named_minions(
-    state: &Tables,
+    tables: &Tables,
     glob: &str,
     operator: &Operator,
 ) -> Result<RoaringBitmap, HttpError> {
     let mut filter = GlobFilter::new(glob)?;
-    state.ordinals_ever(|id| Ok(operator.sees(id) && filter.matches(id.as_str())?))
+    tables.ordinals_ever(|id| Ok(operator.sees(id) && filter.matches(id.as_str())?))
 }
 
-/// The newest jobs that `page` asks for and that are for any of `seen`, if that is given: as many
-/// as asked for, and no more than fit. The page says where the next one begins.
+/// Returns up to `limit` jobs that match `query`, newest first, with the cursor for the next page.
+/// If `minions` is given, only jobs that target at least one of them are included.
+///
+/// The page is shorter if it reaches the limit on its size or on the number of jobs scanned.
 fn job_page(
-    state: &Tables,
-    seen: Option<&RoaringBitmap>,
-    page: &Page,
+    tables: &Tables,
+    minions: Option<&RoaringBitmap>,
+    query: &Page,
     limit: usize,
 ) -> Result<JobPage, HttpError> {
     let mut jobs = Vec::new();
     let mut bytes = 0;
+    let mut before = query.before;
+    let mut scanned = 0;
+    let mut function_filter = query.function.as_deref().map(GlobFilter::new).transpose()?;
 
-    let mut before = page.before;
-    let mut looked_at = 0;
-    let mut function = page.function.as_deref().map(GlobFilter::new).transpose()?;
     loop {
-        let wanted = (limit - jobs.len()).min(PAGE_STEP);
-        let held = state.jobs(before, wanted + 1, page.active)?;
-        let more = held.len() > wanted;
-        looked_at += wanted;
+        // Read one extra job to learn whether more follow this chunk.
+        let chunk_size = (limit - jobs.len()).min(PAGE_STEP);
+        let chunk = tables.jobs(before, chunk_size + 1, query.active)?;
+        let has_more = chunk.len() > chunk_size;
+        scanned += chunk_size;
 
-        for job in held.into_iter().take(wanted) {
+        for job in chunk.into_iter().take(chunk_size) {
             before = Some(job.jid);
 
-            // Jobs are in the order of their jids, which are minted a moment before they are
-            // opened.
-            if page.since.is_some_and(|since| since.since(job.opened) > MINTED_BEFORE_MAX) {
+            // Jobs are sorted by jid, and a jid is generated shortly before its job is opened. Once
+            // a job is well before `since`, no later one in the scan can match.
+            if query.since.is_some_and(|since| since.since(job.opened) > MINTED_BEFORE_MAX) {
                 return Ok(JobPage { jobs, next: None });
             }
 
-            if seen.is_some_and(|seen| seen.is_disjoint(&job.job.targets))
-                || !function
+            // Skip jobs that fail any of the filters.
+            if minions.is_some_and(|minions| minions.is_disjoint(&job.job.targets))
+                || !function_filter
                     .as_mut()
                     .map_or(Ok(true), |filter| filter.matches(&job.job.function))?
-                || page.user.as_ref().is_some_and(|user| *user != job.job.user)
-                || page.since.is_some_and(|since| job.opened < since)
-                || page.until.is_some_and(|until| job.opened > until)
+                || query.user.as_ref().is_some_and(|user| *user != job.job.user)
+                || query.since.is_some_and(|since| job.opened < since)
+                || query.until.is_some_and(|until| job.opened > until)
             {
                 continue;
             }
@@ -192,21 +214,25 @@ fn job_page(
             }
         }
 
-        if !more || jobs.len() == limit || looked_at >= LOOKED_AT_MAX {
-            return Ok(JobPage { jobs, next: before.filter(|_| more) });
+        if !has_more || jobs.len() == limit || scanned >= LOOKED_AT_MAX {
+            return Ok(JobPage { jobs, next: before.filter(|_| has_more) });
         }
     }
 }
 
-/// About how long a job is in a page, in bytes.
+/// Estimates the size of a job in a JSON page, in bytes.
 fn weight(job: &JobSummary) -> usize {
-    let words: usize = job.arguments.iter().map(|word| word.to_string().len()).sum();
-    let named: usize =
-        job.keywords.iter().map(|(name, value)| name.len() + value.to_string().len()).sum();
-    words + named + job.target.expression.len() + 256
+    let positional: usize = job.arguments.iter().map(|argument| argument.to_string().len()).sum();
+    let keywords: usize =
+        job.keywords.iter().map(|(key, value)| key.len() + value.to_string().len()).sum();
+    positional + keywords + job.target.expression.len() + 256
 }
 
-/// `GET /v1/jobs/{jid}`
+/// Handles `GET /v1/jobs/{jid}`: returns a job with all its returns, or with one page of them if
+/// `after` is given.
+///
+/// Fails with `NotFound` if there is no such job, and with `Invalid` if the jid is malformed or the
+/// returns are too large for one response.
 pub async fn show(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -224,16 +250,19 @@ pub async fn show(
     .await
 }
 
-/// What `operator` may read of a job.
+/// Returns the job `jid` with the selected `returns`, reduced to the minions that `operator` may
+/// read.
+///
+/// Fails with `NotFound` if there is no such job, and with `Invalid` if the returns are too large.
 pub(crate) async fn view(
     api: &Arc<Api>,
     operator: Operator,
     jid: &str,
-    wanted: Returns,
+    returns: Returns,
     _: Fresh,
 ) -> Answered<JobView> {
     let jid: JobId = jid.parse()?;
-    api.read_in_steps(move |api, state| match job_view(state, &api.presence, jid, &wanted) {
+    api.read_in_steps(move |api, tables| match job_view(tables, &api.presence, jid, &returns) {
         Ok(view) => operator.part_of(view.ok_or_else(|| no_such_job(jid))?),
         Err(ViewError::Store(error)) => Err(error.into()),
         Err(large @ ViewError::Large { .. }) => {
@@ -243,7 +272,10 @@ pub(crate) async fn view(
     .await
 }
 
-/// `GET /v1/jobs/{jid}/events`
+/// Handles `GET /v1/jobs/{jid}/events`: streams a job's returns and progress as server-sent events.
+///
+/// Fails with `NotFound` if there is no such job or the operator may read none of its minions, and
+/// with `Busy` if too many streams are open.
 pub async fn events(
     State(api): State<Arc<Api>>,
     Extension(client): Extension<Client>,
@@ -252,50 +284,52 @@ pub async fn events(
     _: Fresh,
 ) -> Result<Response, HttpError> {
     let jid: JobId = jid.parse()?;
-    let place = api.stream_place(&client)?;
+    let slot = api.stream_place(&client)?;
     let events = api.watch.job(jid)?.ok_or_else(|| no_such_job(jid))?;
 
-    if let (Some(seen), Some(job)) =
+    // Hide the existence of a job if the operator may read none of its minions.
+    if let (Some(readable), Some(job)) =
         (operator.seen(api.consensus.tables()), api.consensus.tables().job(&jid)?)
-        && seen.is_disjoint(&job.expected)
+        && readable.is_disjoint(&job.expected)
     {
         return Err(no_such_job(jid));
     }
 
     let watcher = operator.clone();
     let events = events.filter(move |event| std::future::ready(watcher.sees_step(event)));
-    let sent = events.map(|event| {
-        let name = match &event {
+    let sse_events = events.map(|event| {
+        let request_id = match &event {
             JobEvent::Return { .. } => "return",
             JobEvent::Missing(_) => "missing",
             JobEvent::Batch(_) => "batch",
             JobEvent::Done { .. } => "done",
         };
-        SentEvent::default().event(name).json_data(&event)
+        SentEvent::default().event(request_id).json_data(&event)
     });
 
-    Ok(stream(&api, place, operator, sent).into_response())
+    Ok(stream(&api, slot, operator, sse_events).into_response())
 }
 
+/// Builds the `NotFound` error for a job that was never opened or has been purged.
 pub(super) fn no_such_job(jid: JobId) -> HttpError {
     let message =
         format!("there is no job {jid} here: it was never opened, or its record has been purged");
     HttpError::new(ApiErrorCode::NotFound, message)
 }
 
-/// A job in a list, as operators see it.
-fn summary(held: Held) -> JobSummary {
+/// Converts a stored job into its entry in the job list.
+fn summary(stored: Held) -> JobSummary {
     JobSummary {
-        jid: held.jid,
-        function: held.job.function,
-        arguments: held.job.arguments,
-        keywords: held.job.keywords,
-        target: held.job.target,
-        user: held.job.user,
-        opened: held.opened,
-        state: if held.done.is_some() { JobState::Done } else { JobState::Open },
-        targeted: held.targeted,
-        returned: held.returned,
-        batch: held.batch,
+        jid: stored.jid,
+        function: stored.job.function,
+        arguments: stored.job.arguments,
+        keywords: stored.job.keywords,
+        target: stored.job.target,
+        user: stored.job.user,
+        opened: stored.opened,
+        state: if stored.done.is_some() { JobState::Done } else { JobState::Open },
+        targeted: stored.targeted,
+        returned: stored.returned,
+        batch: stored.batch,
     }
 }

@@ -1,8 +1,8 @@
-//! Keys: list, accept, reject, delete.
+//! Routes for listing, accepting, rejecting and deleting minion keys.
 //!
-//! A decision is made about exact (id, fingerprint) pairs, never about a pattern: what the
-//! operator's selection means is settled here, against the newest state, and a key that changed
-//! meanwhile is skipped by the truth.
+//! A command in the log always names exact pairs of minion id and fingerprint, never a pattern.
+//! This module resolves the operator's selection against the newest tables. If a key changes before
+//! the command is applied, the state machine skips it.
 
 use super::filter::GlobFilter;
 use super::{Answered, Api, step_name};
@@ -18,26 +18,30 @@ use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::{KeyRecord, KeyState, remedy_for_clone};
 use std::sync::Arc;
 
-/// Keys in one log entry: an entry has to stay below its limit with the longest ids there are.
+/// The maximum number of keys in one log entry. This keeps an entry below its size limit even with
+/// the longest minion ids.
 const KEYS_PER_ENTRY_MAX: usize = 1024;
 
-/// Shortest prefix of a fingerprint that names a key: 32 bits of it.
+/// The minimum number of hex digits in a fingerprint prefix that selects a key, which is 32 bits.
 const FINGERPRINT_DIGITS_MIN: usize = 8;
 
-/// What is decided.
+/// An operator's decision about minion keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
-    /// Let them work.
+    /// Accept the keys, so that their minions can connect and run jobs.
     Accept,
-    /// Remember and refuse them.
+    /// Retain the keys, but refuse their minions.
     Reject,
-    /// Forget them.
+    /// Remove the keys entirely.
     Delete,
 }
 
 impl Decision {
-    /// Whether it applies to a key in this state. A denied key is a second one for an id: it is
-    /// accepted by its fingerprint only.
+    /// Returns whether this decision can be applied to a key in `state`.
+    ///
+    /// `include_decided` extends the decision to keys that are no longer pending. `is_exact` means
+    /// that the key was selected by fingerprint. A denied key, which is a second key for the same
+    /// minion id, can only be accepted that way.
     fn applies(self, state: KeyState, include_decided: bool, is_exact: bool) -> bool {
         match (self, state) {
             (Self::Delete, _) | (Self::Accept | Self::Reject, KeyState::Pending) => true,
@@ -50,6 +54,8 @@ impl Decision {
         }
     }
 
+    /// Builds the log command that applies this decision to `keys` on behalf of the operator named
+    /// `by`.
     fn command(self, keys: Vec<(MinionId, Fingerprint)>, by: String) -> Command {
         Command::Key(match self {
             Self::Accept => KeyCommand::Accept { keys, by },
@@ -58,7 +64,7 @@ impl Decision {
         })
     }
 
-    /// What the keys that it is about are called.
+    /// Describes the keys that this decision applies to, such as "pending key", for error messages.
     fn subject(self, include_decided: bool) -> &'static str {
         match self {
             Self::Delete => "key",
@@ -69,79 +75,94 @@ impl Decision {
     }
 }
 
-/// `GET /v1/keys`
+/// Handles `GET /v1/keys`: returns the keys of all minions that the operator may read.
+///
+/// Fails if the tables cannot be read.
 pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: Fresh,
 ) -> Answered<Vec<KeyView>> {
-    api.read(move |_, state| {
-        let keys = all_keys(state)?;
+    api.read(move |_, tables| {
+        let keys = all_keys(tables)?;
         Ok(keys.iter().filter(|key| operator.sees(&key.minion)).map(view).collect())
     })
     .await
 }
 
-/// `POST /v1/keys/accept`
+/// Handles `POST /v1/keys/accept`: accepts the selected keys and returns those that changed.
+///
+/// Fails if the selection is invalid, ambiguous or matches no eligible key, or if the change cannot
+/// be committed.
 pub async fn accept(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    name: RequestName,
+    request_id: RequestName,
     JsonBody(decision): JsonBody<KeyDecision>,
 ) -> Answered<KeyChanges> {
-    decide(&api, Decision::Accept, &decision, operator, name).await
+    decide(&api, Decision::Accept, &decision, operator, request_id).await
 }
 
-/// `POST /v1/keys/reject`
+/// Handles `POST /v1/keys/reject`: rejects the selected keys and returns those that changed.
+///
+/// Fails if the selection is invalid or matches no eligible key, or if the change cannot be
+/// committed.
 pub async fn reject(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    name: RequestName,
+    request_id: RequestName,
     JsonBody(decision): JsonBody<KeyDecision>,
 ) -> Answered<KeyChanges> {
-    decide(&api, Decision::Reject, &decision, operator, name).await
+    decide(&api, Decision::Reject, &decision, operator, request_id).await
 }
 
-/// `POST /v1/keys/delete`
+/// Handles `POST /v1/keys/delete`: deletes the selected keys and returns them.
+///
+/// Fails if the selection is invalid or matches no key, or if the change cannot be committed.
 pub async fn delete(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    name: RequestName,
+    request_id: RequestName,
     JsonBody(decision): JsonBody<KeyDecision>,
 ) -> Answered<KeyChanges> {
-    decide(&api, Decision::Delete, &decision, operator, name).await
+    decide(&api, Decision::Delete, &decision, operator, request_id).await
 }
 
+/// Applies `decision` to the keys that `request` selects, and returns the keys that changed.
+///
+/// A large selection takes several log entries. Each entry is a step with its own request id, so a
+/// retry continues where the earlier attempt stopped.
 async fn decide(
     api: &Arc<Api>,
     decision: Decision,
-    wanted: &KeyDecision,
+    request: &KeyDecision,
     operator: Operator,
-    name: RequestName,
+    request_id: RequestName,
 ) -> Answered<KeyChanges> {
     let action = match decision {
         Decision::Accept => "key.accept",
         Decision::Reject => "key.reject",
         Decision::Delete => "key.delete",
     };
-    let name = name.bind(api, &operator, action, wanted)?;
+    let request_id = request_id.bind(api, &operator, action, request)?;
 
     let mut changed = Vec::new();
 
-    // A retry first finds what the steps of the first attempt did: the selection would mean
-    // something else by now.
+    // On a retry, first collect the results of the steps that the earlier attempt committed.
+    // Resolving the selection again would give different keys by now.
     let mut step = 0;
-    while let Some((_, applied)) = api.consensus.tables().answer_to(step_name(name, step))? {
+    while let Some((_, applied)) = api.consensus.tables().answer_to(step_name(request_id, step))? {
         let keys = changed_keys(applied?)?;
-        let last = keys.len() < KEYS_PER_ENTRY_MAX;
+        let is_last_step = keys.len() < KEYS_PER_ENTRY_MAX;
         changed.extend(keys);
         step += 1;
 
-        if last {
+        // A step that was not full was the last one, so the earlier attempt completed.
+        if is_last_step {
             if changed.is_empty() {
-                // The first attempt found nothing to decide. If that is still so, it is said in the
-                // same words.
-                select(&all_keys(api.consensus.tables())?, decision, wanted)?;
+                // The earlier attempt found no key to change. If that is still true, fail with the
+                // same error.
+                select(&all_keys(api.consensus.tables())?, decision, request)?;
             }
 
             return Ok(api.answer(KeyChanges {
@@ -151,19 +172,22 @@ async fn decide(
         }
     }
 
+    // Resolve the selection to exact keys.
     let Selected { keys: selected, contested } =
-        match choose(&all_keys(api.consensus.tables())?, decision, wanted) {
+        match choose(&all_keys(api.consensus.tables())?, decision, request) {
             Ok(selected) => selected,
-            Err(refusal) if refusal.0.code == ApiErrorCode::Invalid => return Err(refusal),
-            Err(refusal) => {
-                // Nothing to decide, as this master sees it. An earlier attempt under this request
-                // id, at a master that has died since, may still be on its way into the log: the
-                // refusal goes there as well, and whichever comes first is the answer.
+            Err(error) if error.0.code == ApiErrorCode::Invalid => return Err(error),
+            Err(error) => {
+                // This master finds no key to change. But an earlier attempt with this request id,
+                // sent to a master that has since died, may still be on its way into the log.
+                // Propose an empty command under the same id, so that whichever is committed first
+                // determines the result.
                 let command = decision.command(Vec::new(), operator.name.clone());
-                let committed = api.propose(&operator, command, step_name(name, step)).await?;
+                let committed =
+                    api.propose(&operator, command, step_name(request_id, step)).await?;
                 changed.extend(changed_keys(committed.applied?)?);
                 if changed.is_empty() {
-                    return Err(refusal);
+                    return Err(error);
                 }
 
                 return Ok(api.answer(KeyChanges {
@@ -173,9 +197,10 @@ async fn decide(
             }
         };
 
+    // Commit the decision, one chunk of keys in each log entry.
     for keys in selected.chunks(KEYS_PER_ENTRY_MAX) {
         let command = decision.command(keys.to_vec(), operator.name.clone());
-        let committed = api.propose(&operator, command, step_name(name, step)).await?;
+        let committed = api.propose(&operator, command, step_name(request_id, step)).await?;
         changed.extend(changed_keys(committed.applied?)?);
         step += 1;
     }
@@ -183,6 +208,8 @@ async fn decide(
     Ok(api.answer(KeyChanges { changed: changed.iter().map(view).collect(), contested }))
 }
 
+/// Extracts the changed keys from the state machine's reply. Any other kind of reply means that the
+/// request id was used for a different write, and gives `Conflict`.
 fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, HttpError> {
     match reply {
         Reply::Keys(records) => Ok(records),
@@ -197,10 +224,10 @@ fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, HttpError> {
     }
 }
 
-/// Every key, denied ones included, by id.
-fn all_keys(state: &Tables) -> Result<Vec<KeyRecord>, HttpError> {
-    let mut keys = state.keys();
-    keys.extend(state.denied()?);
+/// Returns all keys, including denied ones, sorted by minion id.
+fn all_keys(tables: &Tables) -> Result<Vec<KeyRecord>, HttpError> {
+    let mut keys = tables.keys();
+    keys.extend(tables.denied()?);
 
     keys.sort_by(|one, other| {
         (&one.minion, one.state, one.public_key).cmp(&(
@@ -212,51 +239,64 @@ fn all_keys(state: &Tables) -> Result<Vec<KeyRecord>, HttpError> {
     Ok(keys)
 }
 
-/// What a selection means.
+/// The result of resolving an operator's key selection.
 struct Selected {
-    /// The exact keys.
+    /// The selected keys, as pairs of minion id and fingerprint.
     keys: Vec<(MinionId, Fingerprint)>,
-    /// Minions whose key is not accepted by name, because they have several.
+    /// The minions that were skipped because they have several keys, so that one must be accepted
+    /// by fingerprint.
     contested: Vec<MinionId>,
 }
 
-/// The exact keys that a selection means.
+/// Returns the minion id and fingerprint of each of `keys` that `request` selects and to which
+/// `decision` applies.
+///
+/// Fails with `Invalid` for a malformed or ambiguous selection, and with `NotFound` if a glob or
+/// fingerprint matches no key. Fails with `Conflict` if the matching keys are in the wrong state,
+/// or if every minion to be accepted has several keys.
 pub fn select(
     keys: &[KeyRecord],
     decision: Decision,
-    wanted: &KeyDecision,
+    request: &KeyDecision,
 ) -> Result<Vec<(MinionId, Fingerprint)>, HttpError> {
-    choose(keys, decision, wanted).map(|selected| selected.keys)
+    choose(keys, decision, request).map(|selected| selected.keys)
 }
 
+/// Resolves the selection in `request` to the exact keys to which `decision` applies. When
+/// accepting without a fingerprint, minions with several keys are skipped and reported as
+/// contested. See [`select`] for the errors.
 fn choose(
     keys: &[KeyRecord],
     decision: Decision,
-    wanted: &KeyDecision,
+    request: &KeyDecision,
 ) -> Result<Selected, HttpError> {
-    let is_exact = matches!(wanted.select, KeySelection::Fingerprint(_) | KeySelection::Key { .. });
+    let is_exact =
+        matches!(request.select, KeySelection::Fingerprint(_) | KeySelection::Key { .. });
 
-    // A script that accepts whatever waits does not decide on a clone.
-    let ends_clone =
+    // Accepting a key again clears its mark as cloned. This requires a fingerprint, so that a
+    // script that accepts all pending keys cannot do it by accident.
+    let clears_clone_mark =
         |key: &KeyRecord| decision == Decision::Accept && is_exact && key.cloned.is_some();
     let applies = |key: &&KeyRecord| {
-        decision.applies(key.state, wanted.include_decided, is_exact) || ends_clone(key)
+        decision.applies(key.state, request.include_decided, is_exact) || clears_clone_mark(key)
     };
-    let selected: Vec<&KeyRecord> = match &wanted.select {
+
+    // Find the keys that match the selection and are eligible for the decision.
+    let selected: Vec<&KeyRecord> = match &request.select {
         KeySelection::All => keys.iter().filter(applies).collect(),
         KeySelection::Glob(glob) => {
             let matching = GlobFilter::new(glob)?.select(keys, |key| key.minion.as_str())?;
             let selected: Vec<&KeyRecord> =
                 matching.iter().copied().filter(|key| applies(key)).collect();
             if selected.is_empty() {
-                return Err(nothing(decision, wanted, &format!("{glob:?}"), &matching));
+                return Err(nothing(decision, request, &format!("{glob:?}"), &matching));
             }
             selected
         }
         KeySelection::Fingerprint(text) => {
             let key = by_fingerprint(keys.iter(), text)?;
             if !applies(&key) {
-                return Err(nothing(decision, wanted, &format!("the fingerprint {text}"), &[key]));
+                return Err(nothing(decision, request, &format!("the fingerprint {text}"), &[key]));
             }
             vec![key]
         }
@@ -265,7 +305,7 @@ fn choose(
             if !applies(&key) {
                 return Err(nothing(
                     decision,
-                    wanted,
+                    request,
                     &format!("the key {fingerprint} of {minion}"),
                     &[key],
                 ));
@@ -274,16 +314,19 @@ fn choose(
         }
     };
 
-    // Who asks first for an id is not therefore who it belongs to.
+    // The first key submitted for a minion id may be an impostor's. If an id has several keys, the
+    // operator must choose one by fingerprint.
     let is_contested = |key: &&KeyRecord| {
         decision == Decision::Accept
             && !is_exact
             && keys.iter().filter(|other| other.minion == key.minion).count() > 1
     };
 
-    let (contested, clear): (Vec<&KeyRecord>, Vec<&KeyRecord>) =
+    let (contested, uncontested): (Vec<&KeyRecord>, Vec<&KeyRecord>) =
         selected.into_iter().partition(is_contested);
-    if let (Some(first), true) = (contested.first(), clear.is_empty()) {
+    if let Some(first) = contested.first()
+        && uncontested.is_empty()
+    {
         let id = &first.minion;
         let message = format!(
             "{id} has several keys, and one of them may be a stranger's: \
@@ -296,18 +339,21 @@ fn choose(
     let mut contested: Vec<MinionId> = contested.iter().map(|key| key.minion.clone()).collect();
     contested.dedup();
     Ok(Selected {
-        keys: clear.iter().map(|key| (key.minion.clone(), key.fingerprint())).collect(),
+        keys: uncontested.iter().map(|key| (key.minion.clone(), key.fingerprint())).collect(),
         contested,
     })
 }
 
-/// The one of `keys` whose fingerprint begins with `text`; colons are ignored.
+/// Returns the only key whose fingerprint begins with `text`. Colons and case are ignored.
+///
+/// Fails with `NotFound` if no key matches, and with `Invalid` if several match or `text` is too
+/// short or not hexadecimal.
 fn by_fingerprint<'a>(
     keys: impl Iterator<Item = &'a KeyRecord>,
     text: &str,
 ) -> Result<&'a KeyRecord, HttpError> {
     let prefix: String =
-        text.chars().filter(|letter| *letter != ':').flat_map(char::to_lowercase).collect();
+        text.chars().filter(|character| *character != ':').flat_map(char::to_lowercase).collect();
     if prefix.len() < FINGERPRINT_DIGITS_MIN || !prefix.bytes().all(|byte| byte.is_ascii_hexdigit())
     {
         let message = format!(
@@ -341,38 +387,40 @@ fn by_fingerprint<'a>(
     }
 }
 
-/// Why a selection that named something is empty. `matching` is what bears the name in another
-/// state.
+/// Builds the error for a selection that matched no eligible key.
+///
+/// `selection` describes what the operator selected. `matching` holds the keys that match it but
+/// are in a state to which `decision` does not apply.
 fn nothing(
     decision: Decision,
-    wanted: &KeyDecision,
-    what: &str,
+    request: &KeyDecision,
+    selection: &str,
     matching: &[&KeyRecord],
 ) -> HttpError {
-    let subject = decision.subject(wanted.include_decided);
-    let Some(held) = matching.first() else {
-        return HttpError::new(ApiErrorCode::NotFound, format!("{what} matches no {subject}"));
+    let subject = decision.subject(request.include_decided);
+    let Some(key) = matching.first() else {
+        return HttpError::new(ApiErrorCode::NotFound, format!("{selection} matches no {subject}"));
     };
 
-    let state = match held.state {
+    let state = match key.state {
         KeyState::Accepted => "accepted",
         KeyState::Denied => "denied",
         KeyState::Pending => "pending",
         KeyState::Rejected => "rejected",
     };
 
-    let mut message = format!("{what} matches no {subject}: {} is {state}", held.minion);
-    if decision == Decision::Accept && held.cloned.is_some() {
-        message.push_str(&format!(" and cloned; {}", remedy_for_clone(&held.minion)));
+    let mut message = format!("{selection} matches no {subject}: {} is {state}", key.minion);
+    if decision == Decision::Accept && key.cloned.is_some() {
+        message.push_str(&format!(" and cloned; {}", remedy_for_clone(&key.minion)));
     }
-    if decision.applies(held.state, true, false) {
+    if decision.applies(key.state, true, false) {
         message.push_str("; include decided keys to change that");
     }
 
     HttpError::new(ApiErrorCode::Conflict, message)
 }
 
-/// A key as operators see it.
+/// Converts a stored key into its API representation.
 pub(super) fn view(record: &KeyRecord) -> KeyView {
     KeyView {
         minion: record.minion.clone(),
@@ -416,21 +464,22 @@ mod tests {
         ]
     }
 
+    /// Returns the minion ids of the sample keys that the selection resolves to.
     fn chosen(
         decision: Decision,
         select: KeySelection,
         include_decided: bool,
     ) -> Result<Vec<String>, HttpError> {
-        let wanted = KeyDecision { select, include_decided };
-        let selected = select_all(decision, &wanted)?;
+        let request = KeyDecision { select, include_decided };
+        let selected = select_all(decision, &request)?;
         Ok(selected.into_iter().map(|(minion, _)| minion.to_string()).collect())
     }
 
     fn select_all(
         decision: Decision,
-        wanted: &KeyDecision,
+        request: &KeyDecision,
     ) -> Result<Vec<(MinionId, Fingerprint)>, HttpError> {
-        select(&keys(), decision, wanted)
+        select(&keys(), decision, request)
     }
 
     #[test]
@@ -456,9 +505,9 @@ mod tests {
 
     #[test]
     fn what_is_selected_is_the_key_not_the_name() {
-        let wanted =
+        let request =
             KeyDecision { select: KeySelection::Glob("web-1".into()), include_decided: false };
-        let selected = select_all(Decision::Accept, &wanted).expect("one");
+        let selected = select_all(Decision::Accept, &request).expect("one");
         assert_eq!(selected[0].1, PublicKey([3; 32]).fingerprint());
     }
 
@@ -466,10 +515,12 @@ mod tests {
     fn an_empty_selection_says_why() {
         use KeySelection::{Fingerprint as Print, Glob};
 
-        let print = |byte: u8, digits: usize| {
+        let by_prefix = |byte: u8, digits: usize| {
             Print(PublicKey([byte; 32]).fingerprint().to_string()[..digits].into())
         };
-        for (decision, select, code, words) in [
+
+        // Each case has a decision, a selection, and the expected error code and message.
+        for (decision, select, code, expected_message) in [
             (
                 Decision::Accept,
                 Glob("none*".into()),
@@ -483,9 +534,14 @@ mod tests {
                 "web-3 is rejected; include decided",
             ),
             (Decision::Accept, Glob("[".into()), ApiErrorCode::NotFound, ""),
-            (Decision::Reject, print(5, 16), ApiErrorCode::Conflict, "web-3 is rejected"),
-            (Decision::Delete, print(9, 16), ApiErrorCode::NotFound, "no key has the fingerprint"),
-            (Decision::Delete, print(1, 7), ApiErrorCode::Invalid, "at least 8"),
+            (Decision::Reject, by_prefix(5, 16), ApiErrorCode::Conflict, "web-3 is rejected"),
+            (
+                Decision::Delete,
+                by_prefix(9, 16),
+                ApiErrorCode::NotFound,
+                "no key has the fingerprint",
+            ),
+            (Decision::Delete, by_prefix(1, 7), ApiErrorCode::Invalid, "at least 8"),
             (
                 Decision::Delete,
                 Print("not hexadecimal".into()),
@@ -493,8 +549,8 @@ mod tests {
                 "names no key",
             ),
         ] {
-            let HttpError(failure) = chosen(decision, select, false).expect_err(words);
-            assert!(failure.message.contains(words), "{failure:?}");
+            let HttpError(failure) = chosen(decision, select, false).expect_err(expected_message);
+            assert!(failure.message.contains(expected_message), "{failure:?}");
             assert_eq!(failure.code, code, "{failure:?}");
         }
 
@@ -506,41 +562,46 @@ mod tests {
 
     #[test]
     fn machines_that_share_a_key_are_told_apart_by_their_ids() {
+        // web-4 has the same key as web-1, so the fingerprint alone is ambiguous.
         let mut keys = keys();
         keys.push(key("web-4", 3, KeyState::Pending));
-        let print = PublicKey([3; 32]).fingerprint().to_string();
-        let wanted = |select| KeyDecision { select, include_decided: false };
-        let by_print = wanted(KeySelection::Fingerprint(print.clone()));
+        let shared_fingerprint = PublicKey([3; 32]).fingerprint().to_string();
+        let request = |select| KeyDecision { select, include_decided: false };
+        let by_fingerprint_only = request(KeySelection::Fingerprint(shared_fingerprint.clone()));
         let HttpError(failure) =
-            select(&keys, Decision::Accept, &by_print).expect_err("it names two");
+            select(&keys, Decision::Accept, &by_fingerprint_only).expect_err("it names two");
         assert!(
             failure.message.contains("web-1 and web-4 have one and the same key"),
             "{failure:?}"
         );
 
+        // Adding the minion id selects exactly one of them.
         for (id, digits) in [("web-1", 64), ("web-4", 64), ("web-4", 8)] {
             let minion: MinionId = id.parse().expect("an id");
-            let exact = wanted(KeySelection::Key {
+            let exact = request(KeySelection::Key {
                 minion: minion.clone(),
-                fingerprint: print[..digits].into(),
+                fingerprint: shared_fingerprint[..digits].into(),
             });
             let selected = select(&keys, Decision::Accept, &exact).expect("one of them");
             assert_eq!(selected, [(minion, PublicKey([3; 32]).fingerprint())]);
         }
 
-        for (id, words) in [("web-2", "no key has the fingerprint"), ("web-3", "the key")] {
-            let held = keys
+        // The fingerprint of web-3 selects nothing: it is not web-2's, and web-3 is rejected.
+        for (id, expected_message) in
+            [("web-2", "no key has the fingerprint"), ("web-3", "the key")]
+        {
+            let rejected_fingerprint = keys
                 .iter()
                 .find(|key| key.minion.as_str() == "web-3")
                 .expect("there")
                 .fingerprint();
             let other = KeySelection::Key {
                 minion: id.parse().expect("an id"),
-                fingerprint: held.to_string(),
+                fingerprint: rejected_fingerprint.to_string(),
             };
             let HttpError(failure) =
-                select(&keys, Decision::Accept, &wanted(other)).expect_err("not that one");
-            assert!(failure.message.contains(words), "{failure:?}");
+                select(&keys, Decision::Accept, &request(other)).expect_err("not that one");
+            assert!(failure.message.contains(expected_message), "{failure:?}");
         }
     }
 
@@ -549,34 +610,36 @@ mod tests {
         let mut keys = keys();
         keys.push(key("web-3", 6, KeyState::Denied));
 
-        // Here the stranger came first: its key waits, and the machine's own is the denied one.
+        // For web-1 an impostor came first, so its key is pending and the real minion's is denied.
         keys.push(key("web-1", 7, KeyState::Denied));
 
+        // Accepting either minion by name fails.
         for (id, include_decided) in [("web-3", true), ("web-1", false), ("web-1", true)] {
-            let wanted = KeyDecision { select: KeySelection::Glob(id.into()), include_decided };
+            let request = KeyDecision { select: KeySelection::Glob(id.into()), include_decided };
             let HttpError(failure) =
-                select(&keys, Decision::Accept, &wanted).expect_err("ambiguous");
+                select(&keys, Decision::Accept, &request).expect_err("ambiguous");
             assert!(failure.message.contains(&format!("{id} has several keys")), "{failure:?}");
         }
 
-        // The others are not kept waiting for it.
+        // Accepting all keys skips the contested minion and still accepts the others.
         let all = choose(
             &keys,
             Decision::Accept,
             &KeyDecision { select: KeySelection::All, include_decided: false },
         );
         let all = all.expect("web-2 has one key");
-        let ids = |id: &str| id.parse::<MinionId>().expect("an id");
+        let minion_id = |id: &str| id.parse::<MinionId>().expect("an id");
         assert_eq!(
             (all.keys.len(), &all.keys[0].0, all.contested),
-            (1, &ids("web-2"), vec![ids("web-1")])
+            (1, &minion_id("web-2"), vec![minion_id("web-1")])
         );
 
-        let print = PublicKey([6; 32]).fingerprint();
-        let wanted = KeyDecision {
-            select: KeySelection::Fingerprint(print.to_string()),
+        // A fingerprint selects one of the two keys.
+        let fingerprint = PublicKey([6; 32]).fingerprint();
+        let request = KeyDecision {
+            select: KeySelection::Fingerprint(fingerprint.to_string()),
             include_decided: true,
         };
-        assert_eq!(select(&keys, Decision::Accept, &wanted).expect("one")[0].1, print);
+        assert_eq!(select(&keys, Decision::Accept, &request).expect("one")[0].1, fingerprint);
     }
 }

@@ -1,4 +1,5 @@
-//! Changes of the members: promote, demote, remove, drain, who leads, and the state secret.
+//! Routes that manage the masters: promoting, demoting, removing, draining and stopping them,
+//! transferring leadership, and rotating the state secret that all masters share.
 
 use super::{Answered, Api};
 use crate::http::{HttpError, JsonBody, Operator};
@@ -16,37 +17,51 @@ use saltern_wire::master::master_name;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a rotation is waited for; the client may ask again.
+/// The longest time that a request waits for a rotation of the state secret to finish. The client
+/// may repeat the request afterwards.
 const ROTATE_WITHIN: Duration = Duration::from_secs(7);
 
-/// Pause between two looks at it.
+/// The interval at which a request checks whether the rotation of the state secret has finished.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
+/// Returns the handle that changes the cluster's membership on behalf of `operator`.
 fn admin<'a>(api: &'a Api, operator: &Operator) -> MemberAdmin<'a> {
     let actor = Some(operator.actor());
     MemberAdmin { consensus: &api.consensus, files: &api.files, presence: &api.presence, actor }
 }
 
-/// `POST /v1/cluster/members`
+/// Handles `POST /v1/cluster/members`: plans a change to one master's membership, and performs it
+/// unless the request is a dry run.
+///
+/// Fails if the change is rejected or cannot be committed.
 pub async fn change(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    name: RequestName,
+    request_id: RequestName,
     JsonBody(request): JsonBody<MemberRequest>,
 ) -> Answered<MemberAnswer> {
-    // A client that repeats the command plans again, so the version of the master list is no part
-    // of the request.
-    let name = name.bind(&api, &operator, "cluster.members", &(request.change, &request.master))?;
-    let answer = admin(&api, &operator).change(&request, name).await?;
+    // A client that repeats the command makes a new plan, so the master list's version is left out
+    // when the request id is bound.
+    let request_id =
+        request_id.bind(&api, &operator, "cluster.members", &(request.change, &request.master))?;
+    let answer = admin(&api, &operator).change(&request, request_id).await?;
     if !request.dry_run {
         let change = request.change;
         let master = &answer.plan.name;
-        tracing::info!(%change, master, complete = answer.complete, operator = operator.name, "a change of the masters");
+        tracing::info!(
+            %change,
+            master,
+            complete = answer.complete,
+            operator = operator.name,
+            "a change of the masters"
+        );
     }
     Ok(api.answer(answer))
 }
 
-/// `POST /v1/cluster/transfer-leader`
+/// Handles `POST /v1/cluster/transfer-leader`: moves Raft leadership to another master.
+///
+/// Fails if the destination is unsuitable or the transfer does not complete.
 pub async fn transfer(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -73,21 +88,32 @@ pub async fn transfer(
     Ok(api.answer(answer))
 }
 
-/// `GET /v1/cluster/secrets`
+/// Handles `GET /v1/cluster/secrets`: returns the epoch of the state secret and which masters have
+/// it.
+///
+/// Fails with `NoQuorum` if this master has no master list yet, or if the tables cannot be read.
 pub async fn secrets(State(api): State<Arc<Api>>, _: Fresh) -> Answered<SecretsView> {
     api.read(|api, _| secrets_view(api)).await
 }
 
-/// `POST /v1/cluster/rotate-secrets`: a new state secret in the place of the one in force.
+/// Handles `POST /v1/cluster/rotate-secrets`: replaces the state secret that all masters share.
+///
+/// Waits a few seconds for the rotation, then returns its status even if it is unfinished.
+///
+/// Fails if the command is rejected or cannot be committed.
 pub async fn rotate(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    name: RequestName,
+    request_id: RequestName,
 ) -> Answered<SecretsView> {
-    let name = name.bind(&api, &operator, "secret.rotate", &())?;
+    let request_id = request_id.bind(&api, &operator, "secret.rotate", &())?;
     let before = api.consensus.tables().secrets()?;
     let committed = api
-        .propose(&operator, Command::Secret(SecretCommand::Want { epoch: before.epoch }), name)
+        .propose(
+            &operator,
+            Command::Secret(SecretCommand::Want { epoch: before.epoch }),
+            request_id,
+        )
         .await?;
     committed.applied?;
     tracing::info!(
@@ -96,17 +122,20 @@ pub async fn rotate(
         "the state secret is to be changed"
     );
 
+    // The rotation runs in the background. Poll until it has finished or time is up.
     let deadline = api.io.clock.monotonic() + ROTATE_WITHIN.min(api.left());
     loop {
-        let now = api.consensus.tables().secrets()?;
-        if now.epoch >= now.wanted || api.io.clock.monotonic() >= deadline {
+        let current = api.consensus.tables().secrets()?;
+        if current.epoch >= current.wanted || api.io.clock.monotonic() >= deadline {
             return Ok(api.answer(secrets_view(&api)?));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-/// `POST /v1/master/stop`: this master ends in order, as on SIGTERM.
+/// Handles `POST /v1/master/stop`: shuts this master down gracefully, as on SIGTERM.
+///
+/// The handler itself never fails.
 pub async fn stop(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -117,19 +146,27 @@ pub async fn stop(
     Ok(api.answer(()))
 }
 
+/// Builds the status of the state secret: its epoch, which masters have it, and which masters are
+/// accused of distributing a wrong secret.
 fn secrets_view(api: &Api) -> Result<SecretsView, HttpError> {
     let message =
         "this master has not caught up with its cluster yet: try again, or ask another one";
     let master_list =
         api.master_list().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
     let secrets = api.consensus.tables().secrets()?;
-    let own = api.consensus.own_secret();
-    let holds = |id| if id == api.consensus.id() { own } else { api.consensus.secret_of(id) } == Some(secrets.epoch);
+
+    // Split the masters by whether they have the secret of the current epoch.
+    let own_epoch = api.consensus.own_secret();
+    let has_current_secret = |id| {
+        let epoch = if id == api.consensus.id() { own_epoch } else { api.consensus.secret_of(id) };
+        epoch == Some(secrets.epoch)
+    };
     let (holders, missing): (Vec<_>, Vec<_>) =
-        master_list.masters.iter().map(|master| master.id).partition(|id| holds(*id));
+        master_list.masters.iter().map(|master| master.id).partition(|id| has_current_secret(*id));
     let names =
         |ids: Vec<_>| ids.into_iter().map(|id| master_name(Some(&master_list), id)).collect();
 
+    // Accusations against masters that are no longer members are left out.
     let accusations = sharing::accusations(&api.consensus)
         .map_err(|error| HttpError::new(ApiErrorCode::Internal, error.to_string()))?;
     let wrong_dealers = accusations

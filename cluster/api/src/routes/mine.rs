@@ -1,4 +1,4 @@
-//! Mine data: what minions publish for each other, as operators read it.
+//! The route through which operators read mine data, which minions publish for each other.
 
 use super::{Answered, Api};
 use crate::http::{HttpError, Operator, Query};
@@ -14,10 +14,11 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// Most bytes of values in one answer; it is held in memory twice.
+/// The maximum total size of the mine values in one response, in bytes. The response is held in
+/// memory twice.
 const MINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Whose values, and which.
+/// Selects mine data by target and function.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct MineQuery {
     #[serde(default)]
@@ -27,42 +28,47 @@ pub struct MineQuery {
 }
 
 impl MineQuery {
-    /// Whose.
+    /// Returns the target that selects the minions whose mine data is requested.
     pub fn target(&self) -> Target {
         Target { kind: self.kind, expression: self.target.clone() }
     }
 }
 
-/// `GET /v1/mine`
+/// Handles `GET /v1/mine`: returns the mine values of one function, for the targeted minions that
+/// the operator may read.
+///
+/// Fails if the function name or the target is invalid, if matching the target is too expensive, or
+/// if the values are too large for one response.
 pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    Query(wanted): Query<MineQuery>,
+    Query(query): Query<MineQuery>,
     _: Fresh,
 ) -> Answered<Vec<MineEntry>> {
-    if wanted.function.is_empty() || wanted.function.len() > FUNCTION_NAME_BYTES_MAX {
+    if query.function.is_empty() || query.function.len() > FUNCTION_NAME_BYTES_MAX {
         let message = format!(
             "the function's name has {} bytes, it must have 1 to {FUNCTION_NAME_BYTES_MAX}",
-            wanted.function.len()
+            query.function.len()
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
 
-    let target = wanted.target();
+    let target = query.target();
     let tables = Arc::clone(api.consensus.tables());
-    let sight = operator.sight.clone();
+    let scope = operator.sight.clone();
     let select = move || {
         let mut budget = Budget::full();
-        tables.select(&target.matcher(&mut budget)?, &sight, &mut budget)
+        tables.select(&target.matcher(&mut budget)?, &scope, &mut budget)
     };
 
-    // The target is matched first, because apply may have to wait for the read below.
+    // Match the target before the read below, because that read may block the applying of log
+    // entries.
     let owners = api.jobs.matching().run(&operator.name, select).await.map_err(ApiError::from)?;
     let owners = owners.map_err(failure_of_selection)?;
 
-    api.read(move |_, state| {
-        Ok(state
-            .gather_mine(&owners, &wanted.function, None, MINE_BYTES_MAX)
+    api.read(move |_, tables| {
+        Ok(tables
+            .gather_mine(&owners, &query.function, None, MINE_BYTES_MAX)
             .map_err(failure_of_selection)?)
     })
     .await

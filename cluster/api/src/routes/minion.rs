@@ -1,4 +1,4 @@
-//! Minions: who is accepted, and where each one is.
+//! Routes that show the accepted minions and the master that each is connected to.
 
 use super::{Answered, Api};
 use crate::http::{HttpError, Operator, PathPart};
@@ -11,33 +11,42 @@ use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::{MinionId, Ordinal};
 use std::sync::Arc;
 
-/// Jobs that are looked through for the last one of each minion, newest first: some ten
-/// milliseconds of one core, if there is a minion that none of them is for.
+/// The maximum number of jobs that are scanned, newest first, to find each minion's last job. A
+/// full scan takes about ten milliseconds of CPU time, and happens if some minion is targeted by
+/// none of the jobs.
 const JOBS_LOOKED_AT_MAX: usize = 1_000;
 
-/// `GET /v1/minions`
+/// Handles `GET /v1/minions`: returns the accepted minions that the operator may read, sorted by
+/// id.
+///
+/// Fails if the tables cannot be read.
 pub async fn list(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     _: Fresh,
 ) -> Answered<MinionList> {
-    api.read(move |api, state| {
+    api.read(move |api, tables| {
         let master_list = api.master_list();
-        let last = state.newest_jobs_of(&state.accepted_ordinals(), JOBS_LOOKED_AT_MAX)?;
+        let last_jobs = tables.newest_jobs_of(&tables.accepted_ordinals(), JOBS_LOOKED_AT_MAX)?;
         let view = |(ordinal, id)| MinionView {
-            last_job: last.get(&ordinal).copied(),
+            last_job: last_jobs.get(&ordinal).copied(),
             ..view(api, master_list.as_ref(), ordinal, id)
         };
-        let seen = state.accepted().into_iter().filter(|(_, id)| operator.sees(id));
-        let mut minions: Vec<MinionView> = seen.map(view).collect();
+
+        let readable = tables.accepted().into_iter().filter(|(_, id)| operator.sees(id));
+        let mut minions: Vec<MinionView> = readable.map(view).collect();
         minions.sort_by(|one, other| one.id.cmp(&other.id));
+
         let coverage = api.presence.coverage();
         Ok(MinionList { minions, masters_heard: coverage.heard, masters_all: coverage.all })
     })
     .await
 }
 
-/// `GET /v1/minions/{id}`
+/// Handles `GET /v1/minions/{id}`: returns one minion with its presence, last job and grains.
+///
+/// Fails if the id is malformed or the operator may not read the minion, and with `NotFound` if its
+/// key is not accepted.
 pub async fn show(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -47,9 +56,9 @@ pub async fn show(
     let id = MinionId::new(id)?;
     operator.look_at(&id)?;
 
-    api.read(move |api, state| {
-        let Some(ordinal) = state.ordinal_of(&id) else {
-            let message = match state.key(&id).map(|key| key.state) {
+    api.read(move |api, tables| {
+        let Some(ordinal) = tables.ordinal_of(&id) else {
+            let message = match tables.key(&id).map(|key| key.state) {
                 None | Some(KeyState::Denied | KeyState::Accepted) => {
                     format!("there is no minion {id}")
                 }
@@ -62,10 +71,11 @@ pub async fn show(
         };
 
         let mut view = view(api, api.master_list().as_ref(), ordinal, id.clone());
-        let own = std::iter::once(ordinal.0).collect();
+        let only_this_minion = std::iter::once(ordinal.0).collect();
         view.coverage = Some(api.presence.coverage().into());
-        view.last_job = state.newest_jobs_of(&own, JOBS_LOOKED_AT_MAX)?.remove(&ordinal);
-        if let Some(facts) = state.facts(&id)? {
+        view.last_job =
+            tables.newest_jobs_of(&only_this_minion, JOBS_LOOKED_AT_MAX)?.remove(&ordinal);
+        if let Some(facts) = tables.facts(&id)? {
             view.version.get_or_insert(facts.version);
             view.grains = Some(facts.facts);
         }
@@ -75,6 +85,8 @@ pub async fn show(
     .await
 }
 
+/// Builds a minion's API representation from its presence. The caller fills in the last job, the
+/// grains and the coverage.
 fn view(api: &Api, master_list: Option<&MasterList>, ordinal: Ordinal, id: MinionId) -> MinionView {
     let whereabouts = api.presence.where_is(&id);
     MinionView {

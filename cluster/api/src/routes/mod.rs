@@ -1,20 +1,27 @@
-//! The operators' API: what can be asked of a master, one file per noun. Paths: `table.rs`. Types:
+//! The HTTP API that a master offers to operators, with one module for each kind of resource. The
+//! routes are listed in `table.rs`, and the request and response types are in
 //! [`saltern_wire::api`].
 //!
 //! ```text
-//!   request ─ http (who? how long?) ─▶ handler ─▶ Fresh (revision, consistent) ─▶ read the tables ─▶ Answer
-//!                                         └─▶ truth.propose · Jobs::submit ─▶ applied here ──────────▶ Answer
+//!   request ─▶ authentication, deadline ─▶ handler
+//!                                            ├─ read:  wait until fresh, read the tables ─▶ reply
+//!                                            └─ write: propose, wait until applied here ──▶ reply
 //! ```
 //!
-//! **Invariants.** An answer's revision is never older than anything in it, so that a client that
-//! hands it back never reads back in time; a list shows exactly that revision, so that the events
-//! after it are all that it lacks. Selections (which keys) are resolved against local state into
-//! exact names before anything is proposed. A write that is retried under its request id finds the
-//! first answer; request ids are bound to the caller and the request first
-//! ([`extract::RequestName`]).
+//! Every response carries a revision, which is the index of a log entry. The handlers keep these
+//! invariants:
 //!
-//! **It refuses** to hold a list in a stream: pages are bounded, streams are counted and end with
-//! the master.
+//! - A response's revision is never older than any data in it. A client that passes the revision to
+//!   its next request therefore never reads older data.
+//! - A list shows the state at exactly its revision, so the events after that revision are all that
+//!   a client needs to keep the list current.
+//! - A selection, such as a pattern of minion keys, is resolved to exact names against the local
+//!   tables before anything is proposed.
+//! - A write that is retried with the same request id gets the result of the first attempt. The id
+//!   is first bound to the caller and the request (see [`extract::ClientRequestId`]).
+//!
+//! Lists are returned in pages of limited size, never as streams. The number of event streams is
+//! limited, and all of them end when the master stops.
 
 pub mod audit;
 pub mod changes;
@@ -84,91 +91,96 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use zeroize::Zeroizing;
 
-/// Event streams at one time: each holds a place in every broadcast, and a connection. One client
-/// has as many as it leaves free.
+/// The maximum number of open event streams. Each stream takes a connection and a slot in every
+/// broadcast. A single client may hold only as many streams as it leaves free for others.
 const STREAMS_MAX: usize = 256;
 
-/// Readings of the tables at one time: they are the processor's work, and each holds its answer in
-/// memory.
+/// The maximum number of concurrent reads of the tables. Reads are CPU-bound, and each holds its
+/// response in memory.
 const READS_MAX: usize = 8;
 
-/// Readings of one client that wait for their turn; about as many as it may have connections.
+/// The maximum number of reads that one client may have waiting for a permit. This is about the
+/// number of connections that a client may open.
 const READS_WAITING_MAX: usize = 1024;
 
-/// Joins at one time, of which one client has half at most: their path needs no API token, and a
-/// token that is not known here costs a question to a majority.
+/// The maximum number of concurrent requests to join the cluster as a master. One client gets at
+/// most half of them. The route needs no API token, and each join token that this master does not
+/// have costs a round trip to a majority.
 const JOINS_MAX: usize = 16;
 
-/// Backups and exports of keys at one time: each reads the whole truth, or a good part of a second
-/// of one core.
+/// The maximum number of concurrent backups and key exports. A backup reads the entire replicated
+/// state, and an export takes most of a second of CPU time.
 const BACKUPS_MAX: usize = 1;
 
-/// Requests for the status that probe the other masters at one time: probes share their connection
-/// with heartbeats.
+/// The maximum number of status requests that may probe the other masters concurrently. The limit
+/// protects Raft's heartbeats, which use the same connection as the probes.
 const PROBES_MAX: usize = 16;
 
-/// Everything that handlers need.
+/// The state that all API handlers share: handles to the master's subsystems, and concurrency
+/// limits.
 pub struct Api {
-    /// The replicated truth.
+    /// The handle for proposing commands and reading the replicated state.
     pub consensus: Consensus,
-    /// Revisions of files and pillar.
+    /// The file server, which stores the revisions of the state and pillar files.
     pub files: saltern_fileserver::Files,
-    /// Where they come from.
+    /// The tasks that follow the sources of those files.
     followers: Arc<Followers>,
-    /// The pillars of minions.
+    /// The service that renders the pillars of minions.
     pub pillar: saltern_pillar::Pillars,
-    /// Who this master is.
+    /// This master's name, keys and certificates.
     pub credentials: Arc<Credentials>,
-    /// Who is attached where.
+    /// The view of which minion is connected to which master.
     pub presence: Presence,
-    /// The sessions of this master.
+    /// The minion sessions of this master.
     pub sessions: Sessions,
-    /// What guards the ports for minions, if there is one.
+    /// The statistics of the ZMTP proxy in front of the minion ports, if a proxy is running.
     pub(crate) proxy: Option<ZmtpProxy>,
-    /// Streams of jobs and events.
+    /// The source of job streams and event streams.
     pub watch: Watch,
-    /// Takes jobs.
+    /// The service that submits jobs.
     pub jobs: Arc<Jobs>,
-    /// The edges.
+    /// The clock, disk and other I/O dependencies, which tests can replace.
     pub io: Io,
-    /// What is counted.
+    /// The API's own Prometheus metrics.
     pub metrics: Metrics,
-    /// Ends streams.
+    /// The token that is cancelled when the master stops. Cancelling it ends all streams.
     pub stop: CancellationToken,
-    /// Tasks of the master that requests start.
+    /// The master's tracker for background tasks that requests start.
     pub(crate) tasks: TaskTracker,
-    /// Asks this master to end in order.
+    /// The token that a handler cancels to shut this master down gracefully.
     pub(crate) leave: CancellationToken,
-    /// Its part in drills, if it can have any.
+    /// This master's state in fault-injection drills, or `None` if it cannot take part in drills.
     pub(crate) drill: Option<Drill>,
-    /// Reports of drills that were sent here.
+    /// The drill reports stored on this master.
     pub(crate) reports: Reports,
-    /// Where minions were, for the page.
+    /// The recent history of where minions were connected, for the web UI.
     pub(crate) history: History,
-    /// Who may ask.
+    /// The authenticator that identifies callers.
     authenticator: Authenticator,
-    /// Places for streams.
+    /// The slots for event streams, shared fairly among clients.
     streams: FairBudget<Client>,
     /// Permits for reading the tables.
     reads: FairSemaphore<Client>,
-    /// Places for requests that probe the other masters.
+    /// Permits for requests that probe the other masters.
     probes: Semaphore,
-    /// Places for joins.
+    /// The slots for join requests, shared fairly among clients.
     pub(crate) joins: FairBudget<Client>,
-    /// Places for backups on their way out, and for exports of the keys.
+    /// Permits for backup downloads and key exports.
     pub(crate) backups: Arc<Semaphore>,
-    /// What the scheduled backups of this master came to, if it makes any.
+    /// The results of this master's scheduled backups, or `None` if it has no backup schedule.
     pub(crate) schedule: Option<BackupSchedule>,
     /// The cluster settings that this master's configuration sets.
     configured_settings: saltern_wire::settings::ConfiguredSettings,
 }
 
-/// What every handler answers.
+/// The result of a handler: a JSON response with its revision, or an HTTP error.
 pub type Answered<T> = Result<Json<Answer<T>>, HttpError>;
 
 impl Api {
-    /// The API of a running master. `token` is what lets callers in who are not root or this
-    /// process's own user; `proxy` is what guards its ports for minions.
+    /// Creates the API of a running master.
+    ///
+    /// `token` authenticates callers other than root and the user that this process runs as.
+    /// `proxy` holds the statistics of the ZMTP proxy in front of the minion ports.
     pub fn new(
         node: &Node,
         token: Option<Zeroizing<String>>,
@@ -209,76 +221,85 @@ impl Api {
         })
     }
 
-    /// Who decides about callers.
+    /// Returns the authenticator that identifies callers.
     pub(crate) fn authenticator(&self) -> &Authenticator {
         &self.authenticator
     }
 
-    /// Counts what is refused, and tells who asked for it.
+    /// Returns the log that counts rejected requests and records which clients sent them.
     pub(crate) fn rejections(&self) -> &Arc<RejectionLog> {
         self.consensus.rejections()
     }
 
-    /// How long the client of the request that is served here still waits.
+    /// Returns the time left until the deadline of the request that the current task is serving.
+    /// Outside of a request, returns the default request timeout.
     pub(crate) fn left(&self) -> Duration {
         let deadline = asking().map(|asking| asking.deadline);
         deadline
             .map_or(REQUEST_TIMEOUT, |deadline| deadline.saturating_sub(self.io.clock.monotonic()))
     }
 
-    /// Carries a command of `operator` into the log as long as that one waits.
+    /// Proposes `command` to the Raft log on behalf of `operator` and waits until it is applied, at
+    /// most until the current request's deadline.
     pub(crate) async fn propose(
         &self,
         operator: &Operator,
         command: Command,
-        name: RequestId,
+        request_id: RequestId,
     ) -> Result<Committed, HttpError> {
-        let write = ProposeRequest::control(command)
-            .with_id(name)
+        let proposal = ProposeRequest::control(command)
+            .with_id(request_id)
             .on_behalf_of(operator.actor())
             .within(self.left());
-        Ok(self.consensus.propose(write).await?)
+        Ok(self.consensus.propose(proposal).await?)
     }
 
-    /// Wraps what a write brought, which this master has applied.
+    /// Wraps the result of a write in a response that carries this master's current revision. The
+    /// write must already have been applied on this master.
     pub fn answer<T>(&self, value: T) -> Json<Answer<T>> {
         self.answer_to(asking().as_ref(), value)
     }
 
-    /// The same for a request that is served elsewhere than in its task.
+    /// Wraps `value` in a response that carries this master's current revision and staleness. The
+    /// request's context is passed explicitly, so this also works outside of the request's task.
     fn answer_to<T>(&self, asking: Option<&Asking>, value: T) -> Json<Answer<T>> {
-        let state = self.consensus.tables();
+        let tables = self.consensus.tables();
 
-        // Time first: it never claims to be later than the revision beside it.
-        let as_of = state.time();
-        let revision = state.revision();
+        // Read the time before the revision, so that the time is never later than the revision.
+        let as_of = tables.time();
+        let revision = tables.revision();
 
-        // What a majority confirmed for this very request is not old, whatever became of its leader
-        // since.
+        // A read that a majority confirmed for this very request is not stale, even if the leader
+        // has been lost since.
         let confirmed = asking.is_some_and(Asking::is_confirmed);
         let stale_ms = if confirmed { None } else { self.consensus.quorum().stale_ms };
         Json(Answer { revision, as_of, stale_ms, master: self.credentials.name.clone(), value })
     }
 
-    /// Reads the tables at one revision, which the answer names. Entries may have to wait
-    /// meanwhile: [`Tables::at_one_revision`].
+    /// Runs `read` on the tables at a single revision, and returns the result with that revision.
+    /// Applying log entries may have to wait meanwhile (see [`Tables::at_one_revision`]).
+    ///
+    /// Fails if `read` fails or panics, if the client has too many reads waiting, or if no read
+    /// permit becomes free before the request's deadline.
     pub async fn read<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
     where
         T: Send + 'static,
         F: Fn(&Api, &Tables) -> Result<T, HttpError> + Send + 'static,
     {
-        let exact = self.read_in_steps(move |api, state| {
+        let exact = self.read_in_steps(move |api, tables| {
             let (revision, (as_of, value)) =
-                state.at_one_revision(|| (state.time(), read(api, state)));
+                tables.at_one_revision(|| (tables.time(), read(api, tables)));
             Ok((revision, as_of, value?))
         });
         let Json(Answer { value: (revision, as_of, value), stale_ms, master, .. }) = exact.await?;
         Ok(Json(Answer { revision, as_of, stale_ms, master, value }))
     }
 
-    /// Reads off the runtime's threads while entries are applied, so the answer's revision may be
-    /// newer than parts of it. For what takes long or does not come from the tables, and is no list
-    /// that a client follows events from.
+    /// Runs `read` on a blocking thread while log entries continue to be applied. Parts of the
+    /// result may therefore be older than the revision in the response.
+    ///
+    /// Use this for slow reads and for data that is not in the tables. Do not use it for a list
+    /// that a client keeps current by following events.
     pub(crate) async fn read_in_steps<T, F>(self: &Arc<Self>, read: F) -> Answered<T>
     where
         T: Send + 'static,
@@ -286,10 +307,11 @@ impl Api {
     {
         let api = Arc::clone(self);
         let asking = asking();
-        let turn = self.turn_to_read().await?;
+        let permit = self.turn_to_read().await?;
         let reading = tokio::task::spawn_blocking(move || {
-            // The read goes on after its request has timed out, so it keeps its turn until it ends.
-            let _turn = turn;
+            // The read continues after its request has timed out, so it holds the permit until it
+            // finishes.
+            let _permit = permit;
             let value = read(&api, api.consensus.tables())?;
             Ok(api.answer_to(asking.as_ref(), value))
         });
@@ -303,7 +325,8 @@ impl Api {
         })
     }
 
-    /// The newest master list; `None` before the cluster was bootstrapped.
+    /// Returns the newest master list. Returns `None` before the cluster has been bootstrapped, or
+    /// if the list cannot be decoded, which is logged.
     pub fn master_list(&self) -> Option<MasterList> {
         let signed = self.consensus.tables().master_list()?;
         signed
@@ -312,26 +335,31 @@ impl Api {
             .ok()
     }
 
-    /// Waits for a turn to read the tables, as long as the client does.
+    /// Waits for a permit to read the tables, at most until the current request's deadline.
+    ///
+    /// Fails at once with `Busy` if the client already has too many reads waiting.
     async fn turn_to_read(
         &self,
     ) -> Result<saltern_consensus::admission::semaphore::Permit<Client>, HttpError> {
         let client = asking().map_or(Client::Unknown, |asking| asking.client);
-        let within = self.left();
-        match tokio::time::timeout(within, self.reads.enter(client.clone())).await {
-            Ok(Ok(place)) => Ok(place),
+        let timeout = self.left();
+        match tokio::time::timeout(timeout, self.reads.enter(client.clone())).await {
+            Ok(Ok(permit)) => Ok(permit),
             Ok(Err(full)) => {
                 self.rejections().refuse_of(Reason::ApiClient, &client.to_string());
                 Err(HttpError::new(ApiErrorCode::Busy, format!("{full}: ask for less at once")))
             }
             Err(_) => {
                 self.rejections().expire(Queue::Api);
-                Err(asking::late(within, true))
+                Err(asking::late(timeout, true))
             }
         }
     }
 
-    /// A place for one more stream of `client`, given back when it is dropped.
+    /// Reserves a slot for one more event stream of `client`. Dropping the reservation frees the
+    /// slot.
+    ///
+    /// Fails with `Busy` if the client or this master has reached its limit of streams.
     pub(crate) fn stream_place(&self, client: &Client) -> Result<Reservation<Client>, HttpError> {
         self.streams.take(client.clone(), 1).ok_or_else(|| {
             self.rejections().refuse_of(Reason::ApiClient, &client.to_string());
@@ -343,22 +371,24 @@ impl Api {
     }
 }
 
-/// What guards the ports for minions, as far as operators hear of it.
+/// The statistics that the API reports about the ZMTP proxy, which limits connections and rejects
+/// malformed frames on the minion ports.
 #[derive(Clone)]
 pub struct ZmtpProxy {
-    /// What it did, by reason.
+    /// The counters of the proxy's actions, by reason.
     pub counters: Arc<ProxyCounters>,
-    /// To whom.
+    /// The peers that broke the proxy's rules.
     pub violations: Arc<Violations>,
 }
 
-/// Every path, with who may ask and how long it may take. `pages` adds those of the web page.
+/// Builds the router for the entire API, with authentication, a role check and a deadline on each
+/// route that needs them. `pages` builds the routes of the web UI.
 pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>) -> Router {
     let patience =
         Patience { clock: Arc::clone(&api.io.clock), rejections: Arc::clone(api.rejections()) };
     let guard = |mut handler: MethodRouter<Arc<Api>>, role: Option<Role>, has_deadline: bool| {
-        // From the inside out: the caller is known before its deadline runs, and that before its
-        // role is looked at.
+        // Layers added later run earlier. A request is first authenticated, then its deadline
+        // starts, and then its role is checked.
         if let Some(role) = role {
             handler = handler
                 .route_layer(from_fn_with_state((role, api.consensus.clone()), authorise::require));
@@ -395,8 +425,10 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, Patience) -> Router<Arc<Api>>)
         .with_state(api)
 }
 
-/// The name of step `step` of the write `request`: the first bears its own name, further ones
-/// derived names, the same for every retry.
+/// Returns the request id for one step of a write that needs several proposals.
+///
+/// Step 0 uses `request` itself. Later steps use ids derived from it, which are the same on every
+/// retry.
 pub(crate) fn step_name(request: RequestId, step: u32) -> RequestId {
     if step == 0 {
         return request;

@@ -1,15 +1,16 @@
-//! Minions that an operator sends to another master.
+//! The route through which an operator moves minions to another master.
 //!
 //! ```text
-//!   MoveRequest ─▶ destination (is there one, does it take minions?) ─▶ where is each? ─▶ ask the master that has it ─▶ MoveAnswer
+//!   MoveRequest ─▶ check the destination ─▶ locate each minion
+//!               ─▶ send the request through each minion's current master ─▶ MoveAnswer
 //! ```
 //!
-//! The minion decides: it connects to the other master first, and stays where it is if it reaches
-//! none. So the request is answered once every minion was asked, and the client polls for the
-//! result.
+//! The minion performs the move itself. It connects to the new master first, and stays where it is
+//! if it cannot reach one. The response is therefore sent as soon as every minion has been told to
+//! move, and the client polls for the result.
 //!
-//! **Invariants.** Nothing is written. A minion that is not where the request says has moved, and
-//! is not asked again.
+//! A move changes no replicated state. A minion that is no longer at the master named in the
+//! request counts as moved, and is not told again.
 
 use super::{Answered, Api};
 use crate::http::{HttpError, JsonBody, Operator};
@@ -25,11 +26,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long another master may take to ask its minions: two of the longest round trips, and less
-/// than a client is silent before it asks another master.
+/// The longest time that another master may take to pass a move request to its minions. This covers
+/// two of the longest supported round trips, and is less than a client waits before it tries
+/// another master.
 const ASK_WITHIN: Duration = Duration::from_millis(1_500);
 
-/// Why no minion is moved.
+/// A reason for rejecting an entire request to move minions.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum MoveError {
     #[error("{0} minions are too many at once: at most {MOVES_MAX}")]
@@ -69,15 +71,17 @@ impl From<MoveError> for HttpError {
     }
 }
 
-/// The master that `wanted` names, if it takes minions.
+/// Resolves `wanted`, a master's name or numeric id, to the master that minions should move to.
+///
+/// Fails if there is no such master, or if it is joining, draining or not responsive.
 fn destination(
     master_list: &MasterList,
     wanted: &str,
-    answers: impl Fn(MasterId) -> bool,
+    is_responsive: impl Fn(MasterId) -> bool,
 ) -> Result<MasterId, MoveError> {
-    let named = master_list.masters.iter().find(|master| master.name == wanted);
-    let numbered = || master_list.masters.iter().find(|master| master.id.to_string() == wanted);
-    let Some(master) = named.or_else(numbered) else {
+    let by_name = master_list.masters.iter().find(|master| master.name == wanted);
+    let by_id = || master_list.masters.iter().find(|master| master.id.to_string() == wanted);
+    let Some(master) = by_name.or_else(by_id) else {
         let known: Vec<&str> =
             master_list.masters.iter().map(|master| master.name.as_str()).collect();
         return Err(MoveError::NoSuchMaster { wanted: wanted.into(), known: known.join(", ") });
@@ -86,12 +90,19 @@ fn destination(
     match master.state {
         MasterState::Joining => Err(MoveError::Joining(master.name.clone())),
         MasterState::Draining => Err(MoveError::Draining(master.name.clone())),
-        MasterState::Active if !answers(master.id) => Err(MoveError::Down(master.name.clone())),
+        MasterState::Active if !is_responsive(master.id) => {
+            Err(MoveError::Down(master.name.clone()))
+        }
         MasterState::Active => Ok(master.id),
     }
 }
 
-/// `POST /v1/moves`
+/// Handles `POST /v1/moves`: tells minions to move to another master, and reports which were told,
+/// have moved or are staying. If `request.ask` is false, only reports the progress of an earlier
+/// request.
+///
+/// Fails if there are too many minions, if this master has no master list yet, or if the
+/// destination is unknown or cannot take minions.
 pub async fn ask(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -105,22 +116,26 @@ pub async fn ask(
         "this master has not caught up with its cluster yet: try again, or ask another one";
     let master_list =
         api.master_list().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
-    let own = api.consensus.id();
-    let silent = if request.ask && request.to.is_some() {
+
+    // Before sending minions to a specific master, probe the masters for an up-to-date status.
+    let own_id = api.consensus.id();
+    let unresponsive = if request.ask && request.to.is_some() {
         super::cluster::probe_members(&api).await.silent
     } else {
         Vec::new()
     };
     let answering = api.consensus.answering();
-    let answers = |id| id == own || (answering.contains(&id) && !silent.contains(&id));
+    let is_responsive =
+        |id| id == own_id || (answering.contains(&id) && !unresponsive.contains(&id));
 
-    // Who only looks wants to know how it went, also if the other master has died meanwhile.
+    // A client that only polls wants the result even if the destination has died meanwhile.
     let to = match &request.to {
-        Some(wanted) if request.ask => Some(destination(&master_list, wanted, answers)?),
+        Some(wanted) if request.ask => Some(destination(&master_list, wanted, is_responsive)?),
         Some(wanted) => Some(destination(&master_list, wanted, |_| true)?),
         None => None,
     };
 
+    // Locate each minion, and group those that still have to move by their current master.
     let mut answer = MoveAnswer::default();
     let mut asked: BTreeMap<MasterId, Vec<(Ordinal, MinionId)>> = BTreeMap::new();
     for (minion, from) in &request.minions {
@@ -134,9 +149,10 @@ pub async fn ask(
         }
     }
 
-    let asking =
+    // Send the requests through all of those masters concurrently.
+    let dispatches =
         asked.into_iter().map(|(master, minions)| ask_at(&api, &master_list, master, minions, to));
-    for part in futures::future::join_all(asking).await {
+    for part in futures::future::join_all(dispatches).await {
         answer.asked.extend(part.asked);
         answer.stayed.extend(part.stayed);
     }
@@ -163,16 +179,19 @@ pub async fn ask(
     Ok(api.answer(answer))
 }
 
-/// Where a minion is that is to move.
+/// The progress of one minion that an operator wants to move.
 enum Found {
-    /// Where it is to be, or at least not where it was.
+    /// The minion is at the destination or, if none was given, has left its original master. Holds
+    /// the name of its current master.
     Moved(String),
-    /// It cannot be asked.
+    /// The minion cannot be told to move, for the given reason.
     Stays(String),
-    /// It is attached here and is to leave.
+    /// The minion is connected to the given master and still has to move.
     Here(MasterId, Ordinal),
 }
 
+/// Determines from presence whether `minion` has moved. `from` names its original master, and `to`
+/// is the destination, or `None` if any other master will do.
 fn look(
     api: &Api,
     master_list: &MasterList,
@@ -209,7 +228,8 @@ fn look(
     }
 }
 
-/// Has the master that they are attached to ask these minions.
+/// Has `master` tell `minions`, which are connected to it, to move to `to`. Returns which minions
+/// were told, and why the others were not.
 async fn ask_at(
     api: &Api,
     master_list: &MasterList,
@@ -230,6 +250,7 @@ async fn ask_at(
         }
     };
 
+    // Sort the minions into those that were told to move and those that stay.
     let name = master_name(Some(master_list), master);
     let mut answer = MoveAnswer::default();
     for (ordinal, minion) in minions {
@@ -256,19 +277,21 @@ mod tests {
 
     #[test]
     fn a_destination_that_takes_no_minions_is_refused_with_its_name_and_a_way_out() {
-        let state = Arc::clone(MemoryReplica::bootstrap(3)[0].replica().tables());
-        let signed = state.master_list().expect("a directory");
+        // Of three masters, the first is healthy, the second draining and the third unresponsive.
+        let tables = Arc::clone(MemoryReplica::bootstrap(3)[0].replica().tables());
+        let signed = tables.master_list().expect("a directory");
         let mut master_list = signed.peek().expect("a directory");
         master_list.masters[1].state = MasterState::Draining;
         let names: Vec<String> =
             master_list.masters.iter().map(|master| master.name.clone()).collect();
         let ids: Vec<MasterId> = master_list.masters.iter().map(|master| master.id).collect();
-        let silent = ids[2];
-        let to = |wanted: &str| destination(&master_list, wanted, |id| id != silent);
-        assert_eq!(to(&names[0]), Ok(ids[0]));
-        assert_eq!(to(&ids[0].to_string()), Ok(ids[0]), "by its number");
+        let unresponsive = ids[2];
+        let resolve = |wanted: &str| destination(&master_list, wanted, |id| id != unresponsive);
 
-        for (wanted, code, words) in [
+        assert_eq!(resolve(&names[0]), Ok(ids[0]));
+        assert_eq!(resolve(&ids[0].to_string()), Ok(ids[0]), "by its number");
+
+        for (wanted, code, fragments) in [
             ("m9", ApiErrorCode::NotFound, vec!["\"m9\"".to_owned(), names.join(", ")]),
             (
                 &names[1],
@@ -277,10 +300,10 @@ mod tests {
             ),
             (&names[2], ApiErrorCode::Conflict, vec![names[2].clone(), "leave --to away".into()]),
         ] {
-            let error = to(wanted).expect_err(wanted);
+            let error = resolve(wanted).expect_err(wanted);
             assert_eq!(error.code(), code, "{wanted}");
-            let said = error.to_string();
-            assert!(words.iter().all(|words| said.contains(words)), "{said}");
+            let message = error.to_string();
+            assert!(fragments.iter().all(|fragments| message.contains(fragments)), "{message}");
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The API described for programs, as OpenAPI 3.1. Parameters, bodies and answers come from the
-//! signatures of the handlers, and their words from the documentation of the types.
+//! Generates the OpenAPI 3.1 document for the API. Parameters, request bodies and responses are
+//! derived from the signatures of the handlers, and their descriptions from the doc comments of the
+//! types.
 
 use super::Api;
 use super::extract::{Fresh, FreshnessQuery, RequestName};
@@ -20,6 +21,7 @@ use serde_json::json;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+/// The general description of the API at the top of the OpenAPI document.
 const ABOUT: &str = "The operators' API of a Saltern master, the same at each of them. \
                      Every answer says how far the answering master had applied the log \
                      (`revision`); a client that hands it back as a parameter never reads back in \
@@ -31,28 +33,43 @@ const ABOUT: &str = "The operators' API of a Saltern master, the same at each of
                      fingerprint of this cluster's CA. \
                      `x-saltern-role` is the least role that an operation needs.";
 
-/// One method of one path.
+/// One API route: an HTTP method and a path, with its handler, access rule and documentation.
 pub(super) struct Route {
     pub(super) path: &'static str,
     pub(super) handler: MethodRouter<Arc<Api>>,
-    /// The least role that may call it; `None` if it needs no token.
+    /// The lowest role that may call the route, or `None` if the route needs no token.
     pub(super) role: Option<Role>,
-    /// The media type of an answer that is streamed, and therefore has no deadline.
+    /// The media type of the response if the route streams it. A streaming route has no deadline.
     pub(super) stream: Option<&'static str>,
     method: &'static str,
     summary: &'static str,
+    /// The name and description of a request header that the handler reads without an extractor.
     header: Option<(&'static str, &'static str)>,
+    /// The function that adds the handler's parameters and response to an OpenAPI operation.
     describe: fn(&mut Operation<'_>),
 }
 
+/// Defines a `Route` constructor for each HTTP method. A new route requires the admin role.
 macro_rules! methods {
     ($($method:ident),*) => {$(
-        pub(super) fn $method<H, T: 'static, A>(path: &'static str, handler: H, summary: &'static str) -> Self
+        pub(super) fn $method<H, T: 'static, A>(
+            path: &'static str,
+            handler: H,
+            summary: &'static str,
+        ) -> Self
         where
             H: Handler<T, Arc<Api>> + Signature<A>,
         {
-            let (handler, method) = (axum::routing::$method(handler), stringify!($method));
-            Self { path, handler, role: Some(Role::Admin), stream: None, method, summary, header: None, describe: H::describe }
+            Self {
+                path,
+                handler: axum::routing::$method(handler),
+                role: Some(Role::Admin),
+                stream: None,
+                method: stringify!($method),
+                summary,
+                header: None,
+                describe: H::describe,
+            }
         }
     )*};
 }
@@ -60,37 +77,43 @@ macro_rules! methods {
 impl Route {
     methods!(get, post, put, delete);
 
+    /// Sets the lowest role that may call the route.
     pub(super) fn role(self, role: Role) -> Self {
         Self { role: Some(role), ..self }
     }
 
+    /// Allows calling the route without a token.
     pub(super) fn open(self) -> Self {
         Self { role: None, ..self }
     }
 
+    /// Marks the route as streaming a response of `media_type`, which removes its deadline.
     pub(super) fn streams(self, media_type: &'static str) -> Self {
         Self { stream: Some(media_type), ..self }
     }
 
-    /// Describes a header that the handler reads by itself.
+    /// Documents a request header that the handler reads without an extractor.
     pub(super) fn header(self, name: &'static str, description: &'static str) -> Self {
         Self { header: Some((name, description)), ..self }
     }
 
+    /// Builds the OpenAPI operation object for this route, and adds the schemas that it uses to
+    /// `schemas`.
     fn operation(&self, schemas: &mut SchemaGenerator) -> Value {
-        let words = self
+        let path_id = self
             .path
             .trim_start_matches("/v1")
             .replace(['{', '}'], "")
             .replace(['/', '-', '.'], "_");
-        let refused =
+        let error_response =
             json!({ "description": "Refused", "content": json_of::<ApiErrorBody>(schemas) });
         let fields = json!({
-            "operationId": format!("{}{words}", self.method),
+            "operationId": format!("{}{path_id}", self.method),
             "summary": self.summary,
-            "responses": { "200": { "description": self.summary }, "default": refused },
+            "responses": { "200": { "description": self.summary }, "default": error_response },
         });
 
+        // Each `{name}` in the path is a required parameter.
         let mut operation = Operation { schemas, fields, parameters: Vec::new() };
         for name in
             self.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
@@ -124,13 +147,14 @@ impl Route {
             operation.header::<String>(name, description);
         }
 
+        // Add the parameters, body and response from the handler's signature.
         (self.describe)(&mut operation);
         operation.fields["parameters"] = operation.parameters.into();
         operation.fields
     }
 }
 
-/// The document that describes `routes`.
+/// Builds the OpenAPI document that describes `routes`.
 pub(super) fn document(routes: &[Route]) -> Value {
     let settings = SchemaSettings::draft2020_12()
         .with(|settings| settings.definitions_path = "/components/schemas".into());
@@ -142,7 +166,12 @@ pub(super) fn document(routes: &[Route]) -> Value {
 
     json!({
         "openapi": "3.1.0",
-        "info": { "title": "Saltern", "version": "1", "description": ABOUT, "license": { "name": "Apache-2.0" } },
+        "info": {
+            "title": "Saltern",
+            "version": "1",
+            "description": ABOUT,
+            "license": { "name": "Apache-2.0" },
+        },
         "servers": [{ "url": "/" }],
         "security": [{ "token": [] }],
         "paths": paths,
@@ -153,7 +182,7 @@ pub(super) fn document(routes: &[Route]) -> Value {
     })
 }
 
-/// An operation while it is being described.
+/// An OpenAPI operation object under construction.
 pub(super) struct Operation<'a> {
     schemas: &'a mut SchemaGenerator,
     fields: Value,
@@ -161,6 +190,7 @@ pub(super) struct Operation<'a> {
 }
 
 impl Operation<'_> {
+    /// Adds an optional request header whose value has the schema of `T`.
     fn header<T: JsonSchema>(&mut self, name: &str, description: &str) {
         let schema = self.schemas.subschema_for::<T>();
         self.parameters.push(
@@ -169,12 +199,15 @@ impl Operation<'_> {
     }
 }
 
+/// Returns the OpenAPI `content` object for a JSON body of type `T`.
 fn json_of<T: JsonSchema>(schemas: &mut SchemaGenerator) -> Value {
     json!({ "application/json": { "schema": schemas.subschema_for::<T>() } })
 }
 
-/// A parameter or the result of a handler, with what it adds to the description.
+/// A handler's parameter type or return type that can document itself in an OpenAPI operation.
 pub(super) trait Describe {
+    /// Adds this type's parameters, request body or response to the operation. The default adds
+    /// nothing.
     fn describe(_: &mut Operation<'_>) {}
 }
 
@@ -243,14 +276,21 @@ impl<T: Describe> Describe for Result<T, HttpError> {
     }
 }
 
-/// A handler that takes the tuple `Parameters`.
+/// A handler function whose signature can be documented in OpenAPI. `Parameters` is the tuple of
+/// its parameter types.
 pub(super) trait Signature<Parameters> {
+    /// Adds all parameters and the return type of the handler to `operation`.
     fn describe(operation: &mut Operation<'_>);
 }
 
+/// Implements `Signature` for async functions with each of the given parameter lists.
 macro_rules! signatures {
     ($(($($parameter:ident)*))*) => {$(
-        impl<H: FnOnce($($parameter),*) -> R, R: Future<Output: Describe>, $($parameter: Describe),*> Signature<($($parameter,)*)> for H {
+        impl<H, R, $($parameter: Describe),*> Signature<($($parameter,)*)> for H
+        where
+            H: FnOnce($($parameter),*) -> R,
+            R: Future<Output: Describe>,
+        {
             fn describe(operation: &mut Operation<'_>) {
                 $($parameter::describe(operation);)*
                 R::Output::describe(operation);

@@ -1,5 +1,5 @@
-//! Pillar, labels and secrets. All of it is for admins, and no route gives out the value of a
-//! secret.
+//! Routes for pillar data, minion labels and pillar secrets. All of them require the admin role,
+//! and none returns the value of a secret.
 
 use super::{Answered, Api};
 use crate::http::{HttpError, JsonBody, Operator, PathPart, Query};
@@ -20,16 +20,18 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// Which part of a pillar.
+/// Selects a part of a minion's pillar.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct PillarQuery {
-    /// One key, like `a:b`, with the places that made its value.
+    /// Return only this key, such as `a:b`, together with the sources that produced its value.
     key: Option<String>,
-    /// One environment instead of all.
+    /// Use only this pillar environment instead of all of them.
     pillarenv: Option<Environment>,
 }
 
-/// `GET /v1/minions/{id}/pillar`
+/// Handles `GET /v1/minions/{id}/pillar`: returns a minion's rendered pillar.
+///
+/// Fails if the id is malformed or the pillar cannot be rendered for that minion.
 pub async fn show(
     State(api): State<Arc<Api>>,
     PathPart(id): PathPart,
@@ -39,30 +41,42 @@ pub async fn show(
     Ok(api.answer(api.pillar.view(&MinionId::new(id)?, query.pillarenv, query.key).await?))
 }
 
-/// `GET /v1/pillar`
+/// Handles `GET /v1/pillar`: returns the problems found in the pillar tree and the secrets.
+///
+/// Fails if this master does not have the current pillar files or cannot read the secrets.
 pub async fn report(State(api): State<Arc<Api>>, _: Fresh) -> Answered<PillarReport> {
     Ok(api.answer(api.pillar.report().await?))
 }
 
-/// `POST /v1/minions/{id}/labels`
+/// Handles `POST /v1/minions/{id}/labels`: sets and removes labels of a minion, and returns its
+/// resulting labels.
+///
+/// Fails with `Invalid` if the id or a label is malformed. Also fails if the command is rejected or
+/// cannot be committed.
 pub async fn label(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(id): PathPart,
-    request: RequestName,
+    request_id: RequestName,
     JsonBody(change): JsonBody<LabelChange>,
 ) -> Answered<Labels> {
-    let request = request.bind(&api, &operator, "minion.label", &(&id, &change))?;
+    let request_id = request_id.bind(&api, &operator, "minion.label", &(&id, &change))?;
     let minion = MinionId::new(id)?;
+
+    // Put the names to remove into a map, so that they get the same validation as the labels to
+    // set.
     let removed: Labels = change.remove.iter().map(|name| (name.clone(), name.clone())).collect();
     check_labels(&change.set).and(check_labels(&removed)).map_err(invalid)?;
     let change = LabelChange { remove: removed.into_keys().collect(), ..change };
+
     let command = PillarCommand::Label { minion: minion.clone(), change };
-    api.propose(&operator, Command::Pillar(command), request).await?.applied?;
+    api.propose(&operator, Command::Pillar(command), request_id).await?.applied?;
     Ok(api.answer(api.consensus.tables().labels(&minion)?))
 }
 
-/// `GET /v1/secrets`
+/// Handles `GET /v1/secrets`: returns the metadata of all secrets, without their values.
+///
+/// Fails if the tables cannot be read.
 pub async fn secrets(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<SecretRecord>> {
     api.read(|_, tables| {
         Ok(tables.sealed_secrets()?.into_iter().map(|secret| secret.record).collect())
@@ -70,42 +84,51 @@ pub async fn secrets(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<Secr
     .await
 }
 
-/// `POST /v1/secrets`
+/// Handles `POST /v1/secrets`: encrypts and stores a secret, or updates only its readers if no
+/// value is given.
+///
+/// Fails with `Invalid` for a malformed name, value or reader, and with `Busy` if the encryption
+/// keys are unavailable or being rotated. Fails with `Conflict` if a retry finds the secret deleted
+/// or with a different value. Also fails if the command cannot be committed.
 pub async fn set_secret(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    request: RequestName,
+    request_id: RequestName,
     JsonBody(SetSecret { name, value, readers }): JsonBody<SetSecret>,
 ) -> Answered<SecretRecord> {
     check_word("name of a secret", &name).map_err(invalid)?;
     readers.iter().try_for_each(Readers::check).map_err(invalid)?;
 
-    // A digest of the value would let a reader of the log test guesses. A retry's value is compared
-    // below instead.
-    let request =
-        request.bind(&api, &operator, "secret.set", &(&name, value.is_some(), &readers))?;
+    // Leave the value out when binding the request id, because a digest in the log would let a
+    // reader test guesses. A retry's value is compared below instead.
+    let request_id =
+        request_id.bind(&api, &operator, "secret.set", &(&name, value.is_some(), &readers))?;
     let sealed = match &value {
         Some(value) => Some(seal(&api, value).await?),
         None => None,
     };
     let command = PillarCommand::SetSecret { name: name.clone(), value: sealed, readers };
-    let committed = api.propose(&operator, Command::Pillar(command), request).await?;
+    let committed = api.propose(&operator, Command::Pillar(command), request_id).await?;
     committed.applied?;
 
-    let gone = || {
+    let deleted_error = || {
         HttpError::new(
             ApiErrorCode::Conflict,
             format!("the secret {name} has been deleted since: set it again"),
         )
     };
 
-    let held = api.consensus.tables().sealed_secret(&name)?.ok_or_else(gone)?;
+    let stored = api.consensus.tables().sealed_secret(&name)?.ok_or_else(deleted_error)?;
+
+    // If this request did not just write the stored value, it is a retry. Check that the stored
+    // value is the one that the client sent.
     if let Some(value) = &value
-        && held.record.set != committed.time
+        && stored.record.set != committed.time
     {
-        let opened = DataKeys::of(api.consensus.tables(), &api.credentials.ring)
-            .and_then(|keys| keys.open(&held));
-        if *opened.map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))? != *value
+        let decrypted = DataKeys::of(api.consensus.tables(), &api.credentials.ring)
+            .and_then(|keys| keys.open(&stored));
+        if *decrypted.map_err(|error| HttpError::new(ApiErrorCode::Busy, error.to_string()))?
+            != *value
         {
             let message = format!(
                 "the secret {name} has another value: this request id was already used for a \
@@ -116,28 +139,34 @@ pub async fn set_secret(
         }
     }
 
-    Ok(api.answer(held.record))
+    Ok(api.answer(stored.record))
 }
 
-/// `POST /v1/secrets/delete`
+/// Handles `POST /v1/secrets/delete`: deletes a secret and returns its name.
+///
+/// Fails with `Invalid` if the name is malformed. Also fails if the command is rejected or cannot
+/// be committed.
 pub async fn delete_secret(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    request: RequestName,
+    request_id: RequestName,
     JsonBody(secret): JsonBody<SecretName>,
 ) -> Answered<SecretName> {
     check_word("name of a secret", &secret.name).map_err(invalid)?;
-    let request = request.bind(&api, &operator, "secret.delete", &secret.name)?;
+    let request_id = request_id.bind(&api, &operator, "secret.delete", &secret.name)?;
     let command = PillarCommand::DeleteSecret { name: secret.name.clone() };
-    api.propose(&operator, Command::Pillar(command), request).await?.applied?;
+    api.propose(&operator, Command::Pillar(command), request_id).await?.applied?;
     Ok(api.answer(secret))
 }
 
+/// Validates and encrypts the value of a secret, after a majority has confirmed that this master's
+/// keys are current.
 async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
     check_secret(value).map_err(invalid)?;
     api.consensus.confirm(FRESH_TIMEOUT.min(api.left())).await?;
 
-    // A master that was just removed still knows the state secret in force.
+    // Do not encrypt during a rotation, because a master that was just removed still has the
+    // current state secret.
     let state_secret = api.consensus.tables().secrets()?;
     if state_secret.wanted > state_secret.epoch {
         return Err(HttpError::new(

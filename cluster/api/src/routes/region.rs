@@ -1,4 +1,4 @@
-//! What the loss of some masters would mean.
+//! The route that predicts the effect of losing a region, a zone or particular masters.
 
 use super::{Answered, Api};
 use crate::http::{HttpError, Query};
@@ -11,30 +11,36 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// What is asked for.
+/// Selects the masters whose loss is simulated.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct Asked {
-    /// `region:NAME`, `zone:NAME` or names of masters, comma separated.
+    /// A comma-separated list of `region:NAME`, `zone:NAME` or names of masters.
     #[serde(default)]
     pub(crate) lose: String,
 }
 
-/// `GET /v1/cluster/forecast?lose=region:eu`
+/// Handles `GET /v1/cluster/forecast?lose=region:eu`: predicts how the cluster would fare if the
+/// given masters were lost.
+///
+/// Fails with `Invalid` if `lose` is malformed, with `NotFound` if it names something that the
+/// cluster does not have, and with `NoQuorum` if this master has no master list yet.
 pub async fn foretell(
     State(api): State<Arc<Api>>,
     _: Fresh,
-    Query(asked): Query<Asked>,
+    Query(query): Query<Asked>,
 ) -> Answered<Forecast> {
-    let losses = Loss::parse_all(&asked.lose)
+    let losses = Loss::parse_all(&query.lose)
         .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
     let survey = api.files.survey().await;
-    api.read(move |api, state| {
+
+    api.read(move |api, tables| {
         let Some(master_list) = api.master_list() else {
             let message =
                 "this master has not caught up with its cluster yet: try again, or ask another one";
             return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
         };
 
+        // Describe the cluster as it is now.
         let members = duty::members(&api.consensus, &master_list, |id| {
             api.presence.sessions_of(id).unwrap_or(0)
         });
@@ -43,13 +49,14 @@ pub async fn foretell(
             leader: api.consensus.quorum().leader,
             latencies: &duty::pairs(&api.consensus),
             timing: api.consensus.timing(),
-            preferred_region: &state.settings().preferred_region,
+            preferred_region: &tables.settings().preferred_region,
         };
 
-        let mut foretold = forecast(&cluster, &losses)
+        // Predict the outcome, and add a note if the surviving masters are missing file revisions.
+        let mut prediction = forecast(&cluster, &losses)
             .map_err(|error| HttpError::new(ApiErrorCode::NotFound, error.to_string()))?;
-        foretold.notes.extend(note_on_files(&members, &losses, |id| survey.lags(id)));
-        Ok(foretold)
+        prediction.notes.extend(note_on_files(&members, &losses, |id| survey.lags(id)));
+        Ok(prediction)
     })
     .await
 }

@@ -1,4 +1,4 @@
-//! Streams a backup to an operator.
+//! The route that streams a backup archive to an operator.
 
 use super::Api;
 use crate::http::{HttpError, Operator};
@@ -16,21 +16,30 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
-/// How long it may take to make sure that this master knows everything that was acknowledged.
+/// The longest time to wait for a majority to confirm that this master has every acknowledged
+/// write.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sections on their way: what one side makes while the other one sends.
+/// The maximum number of archive sections queued between the writer and the HTTP response. The
+/// queue lets writing and sending overlap.
 const SECTIONS_QUEUED_MAX: usize = 8;
 
-/// `GET /v1/snapshot`: an archive of the truth, which holds everything that was acknowledged before
-/// the request. An error while it is written ends the answer early; a whole archive has an end.
+/// Handles `GET /v1/snapshot`: streams a backup archive that contains every write acknowledged
+/// before the request.
+///
+/// An error during writing cuts the response short. The client detects that because a complete
+/// archive has an end marker.
+///
+/// Fails if no majority confirms that this master is current. Fails with `Busy` if another backup
+/// is running or this master cannot fetch file revisions that belong in the backup.
 pub async fn save(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
 ) -> Result<Response, HttpError> {
-    let place = place(&api)?;
+    let permit = place(&api)?;
     api.consensus.confirm(CONFIRM_TIMEOUT).await?;
 
+    // Refuse if this master fails to fetch revisions that other masters still have.
     let survey = api.files.survey().await;
     if survey
         .status(api.consensus.id())
@@ -42,16 +51,23 @@ pub async fn save(
     }
 
     api.note(&operator, "snapshot.save", &api.credentials.name, None).await;
-    tracing::info!(operator = operator.name, revision = %api.consensus.revision(), "writing an archive for an operator");
+    tracing::info!(
+        operator = operator.name,
+        revision = %api.consensus.revision(),
+        "writing an archive for an operator"
+    );
+
     let (sender, receiver) = mpsc::channel(SECTIONS_QUEUED_MAX);
     let disk_work = api.consensus.group().machine().disk_work().clone();
-    let working = Arc::clone(&api);
+    let writer_api = Arc::clone(&api);
 
-    // Ends with its receiver, which is the answer's body, or with the master.
+    // The writer stops when the response body, which owns the receiver, is dropped, or when the
+    // master stops.
     api.tasks.spawn(async move {
-        // If the error cannot be sent, the client notices that the archive has no end.
-        let _ = disk_work.run(move || send(&working, &sender, place)).await;
+        // If the writer fails to run, the client notices that the archive has no end marker.
+        let _ = disk_work.run(move || send(&writer_api, &sender, permit)).await;
     });
+
     let sections = futures::stream::unfold(receiver, |mut receiver| async {
         Some((receiver.recv().await?, receiver))
     });
@@ -62,10 +78,12 @@ pub async fn save(
     Ok(response)
 }
 
-fn send(api: &Api, sender: &mpsc::Sender<io::Result<Bytes>>, _place: OwnedSemaphorePermit) {
-    let mut sink = |piece: Vec<u8>| {
+/// Writes the backup archive into `sender`, section by section, while holding the backup permit.
+/// Blocks until the archive is complete, the client disconnects or the master stops.
+fn send(api: &Api, sender: &mpsc::Sender<io::Result<Bytes>>, _permit: OwnedSemaphorePermit) {
+    let mut sink = |section: Vec<u8>| {
         let stopping = api.stop.is_cancelled();
-        let sent = !stopping && sender.blocking_send(Ok(Bytes::from(piece))).is_ok();
+        let sent = !stopping && sender.blocking_send(Ok(Bytes::from(section))).is_ok();
         if sent { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
 
@@ -82,12 +100,13 @@ fn send(api: &Api, sender: &mpsc::Sender<io::Result<Bytes>>, _place: OwnedSemaph
             | ArchiveWriteError::NotBootstrapped),
         ) => {
             tracing::error!(%error, "an archive was not written to its end");
-            // The client may be gone as well.
+            // Sending fails if the client has disconnected too, which needs no handling.
             let _ = sender.blocking_send(Err(io::Error::other(error.to_string())));
         }
     }
 }
 
+/// Takes the permit for writing a backup, or fails with `Busy` if another backup is running.
 fn place(api: &Api) -> Result<OwnedSemaphorePermit, HttpError> {
     Arc::clone(&api.backups).try_acquire_owned().map_err(|_| {
         let message =

@@ -1,4 +1,4 @@
-//! Every route of the API. The router and the OpenAPI document are both made of this table.
+//! The table of all API routes. Both the router and the OpenAPI document are generated from it.
 
 use super::openapi::Route;
 use super::{
@@ -11,8 +11,10 @@ use saltern_wire::access::Role::{Operator, Viewer};
 use saltern_wire::trace::TRACE_HEADER;
 use std::sync::LazyLock;
 
-/// A route is for admins unless its row says otherwise. Which jobs an operator may start, the truth
-/// decides job by job.
+/// Returns every route of the API.
+///
+/// A route requires the admin role unless its entry sets another role. Whether an operator may
+/// start a particular job is decided separately by the state machine.
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/openapi.json", openapi, "This document").open(),
@@ -170,6 +172,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
+/// Handles `GET /v1/openapi.json`: returns the OpenAPI document, which is generated on first use.
 async fn openapi() -> Json<&'static Value> {
     static DOCUMENT: LazyLock<Value> = LazyLock::new(|| super::openapi::document(&routes()));
     Json(&DOCUMENT)
@@ -184,19 +187,19 @@ mod tests {
     #[tokio::test]
     async fn an_operation_is_described_as_its_handler_is_written() {
         let Json(document) = openapi().await;
-        let names = |operation: &Value| {
+        let parameter_names = |operation: &Value| {
             Value::from_iter(
                 operation["parameters"]
                     .as_array()
                     .expect("a list")
                     .iter()
-                    .map(|one| one["name"].clone()),
+                    .map(|parameter| parameter["name"].clone()),
             )
         };
 
         let history = &document["paths"]["/v1/jobs/{jid}/history"]["get"];
         assert_eq!(
-            names(history),
+            parameter_names(history),
             json!(["jid", "saltern-deadline-ms", "minion", "revision", "consistent"])
         );
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Tokens: who asks, and make, list and revoke them.
+//! Routes for identifying the caller, and for creating, listing and revoking API tokens.
 
 use super::{Answered, Api};
 use crate::http::{HttpError, JsonBody, Operator, PathPart};
@@ -12,7 +12,10 @@ use saltern_wire::api::{ApiErrorCode, NewToken, TokenRequest, WhoAmI};
 use saltern_wire::io::draw;
 use std::sync::Arc;
 
-/// `GET /v1/whoami`
+/// Handles `GET /v1/whoami`: returns the caller's name and permissions, and its token's id and
+/// expiry.
+///
+/// The handler itself never fails.
 pub async fn whoami(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -25,20 +28,26 @@ pub async fn whoami(
     Ok(api.answer(WhoAmI { name: operator.name, grant, token: operator.token, expires }))
 }
 
-/// `GET /v1/tokens`
+/// Handles `GET /v1/tokens`: returns all API tokens, without their secrets.
+///
+/// Fails if this master is too busy to read its tables.
 pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> Answered<Vec<TokenRecord>> {
-    api.read(|_, state| Ok(state.tokens())).await
+    api.read(|_, tables| Ok(tables.tokens())).await
 }
 
-/// `POST /v1/tokens`
+/// Handles `POST /v1/tokens`: creates an API token. If the client did not generate the token
+/// itself, the master generates it and returns the secret, this one time only.
+///
+/// Fails with `Conflict` if this is a retry whose first attempt created a different token. Also
+/// fails if the command is rejected or cannot be committed.
 pub async fn create(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     name: RequestName,
     JsonBody(request): JsonBody<TokenRequest>,
 ) -> Answered<NewToken> {
-    // A client that repeats the command draws another token. It is told below that the first one is
-    // lost.
+    // A client that repeats the command generates a new token, so the token is left out when the
+    // request id is bound. Such a retry gets the `Conflict` error below.
     let name = name.bind(
         &api,
         &operator,
@@ -46,15 +55,16 @@ pub async fn create(
         &TokenRequest { client_token: None, ..request.clone() },
     )?;
 
+    // Use the client's token if it sent one, and generate one otherwise.
     let grant = request.grant();
-    let drawn = match &request.client_token {
+    let generated = match &request.client_token {
         Some(_) => None,
         None => Some(ApiToken::from_random(draw(&*api.io.entropy))),
     };
 
-    let (id, public_key) = match (&request.client_token, &drawn) {
-        (Some(brought), _) => (brought.id, brought.public_key),
-        (None, Some(drawn)) => (drawn.id, drawn.public_key()),
+    let (id, public_key) = match (&request.client_token, &generated) {
+        (Some(provided), _) => (provided.id, provided.public_key),
+        (None, Some(generated)) => (generated.id, generated.public_key()),
         (None, None) => {
             return Err(HttpError::new(ApiErrorCode::Internal, "no token was drawn: ask again"));
         }
@@ -69,8 +79,9 @@ pub async fn create(
     };
 
     api.propose(&operator, Command::Access(command), name).await?.applied?;
-    let Some(held) = api.consensus.tables().token(id) else {
-        // This request already made a token, but the client missed the answer: the secret is lost.
+    let Some(stored) = api.consensus.tables().token(id) else {
+        // An earlier attempt of this request created a token with another id. The client missed
+        // that response, so the secret is lost.
         let message = format!(
             "this request made the token {:?} before, and its secret is lost: revoke that one, \
              and ask under a new request id",
@@ -79,35 +90,56 @@ pub async fn create(
         return Err(HttpError::new(ApiErrorCode::Conflict, message));
     };
 
-    tracing::info!(token = %id, name = request.name, role = %request.role, operator = operator.name, "made an API token");
-    Ok(api.answer(NewToken { record: held.record, token: drawn.map(|drawn| drawn.text()) }))
+    tracing::info!(
+        token = %id,
+        name = request.name,
+        role = %request.role,
+        operator = operator.name,
+        "made an API token"
+    );
+    Ok(api.answer(NewToken {
+        record: stored.record,
+        token: generated.map(|generated| generated.text()),
+    }))
 }
 
-/// `DELETE /v1/tokens/{id or name}`
+/// Handles `DELETE /v1/tokens/{id}`: revokes the token with the given id or name, and returns its
+/// record.
+///
+/// Fails with `NotFound` if there is no such token. Also fails if the command is rejected or cannot
+/// be committed.
 pub async fn revoke(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    PathPart(which): PathPart,
+    PathPart(id_or_name): PathPart,
     name: RequestName,
 ) -> Answered<TokenRecord> {
-    let name = name.bind(&api, &operator, "token.revoke", &which)?;
-    let record = find(api.consensus.tables(), &which)?;
+    let name = name.bind(&api, &operator, "token.revoke", &id_or_name)?;
+    let record = find(api.consensus.tables(), &id_or_name)?;
     api.propose(&operator, Command::Access(AccessCommand::Revoke { id: record.id }), name)
         .await?
         .applied?;
-    tracing::info!(token = %record.id, name = record.name, operator = operator.name, "revoked an API token");
+
+    tracing::info!(
+        token = %record.id,
+        name = record.name,
+        operator = operator.name,
+        "revoked an API token"
+    );
     Ok(api.answer(record))
 }
 
-/// The token that is meant by its id or its name.
-fn find(state: &Tables, which: &str) -> Result<TokenRecord, HttpError> {
-    let id = which.parse::<TokenId>().ok();
-    let found =
-        state.tokens().into_iter().find(|record| Some(record.id) == id || record.name == which);
+/// Returns the token with the given id or name, or fails with `NotFound`.
+fn find(tables: &Tables, id_or_name: &str) -> Result<TokenRecord, HttpError> {
+    let id = id_or_name.parse::<TokenId>().ok();
+    let found = tables
+        .tokens()
+        .into_iter()
+        .find(|record| Some(record.id) == id || record.name == id_or_name);
     found.ok_or_else(|| {
-        let which: String = which.chars().take(80).collect();
+        let id_or_name: String = id_or_name.chars().take(80).collect();
         let message =
-            format!("there is no token {which:?}: `saltern token list` shows those there are");
+            format!("there is no token {id_or_name:?}: `saltern token list` shows those there are");
         HttpError::new(ApiErrorCode::NotFound, message)
     })
 }

@@ -7,8 +7,10 @@ use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::settings::ConfiguredSettings;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Collects the warnings. `configured` has the cluster settings in the configuration of each master
-/// that answered, and `reachable` the masters that answer.
+/// Collects the cluster-wide warnings for the status.
+///
+/// `configured` holds the cluster settings from the configuration file of each master that
+/// responded. `reachable` is the set of masters that respond to probes.
 pub(super) fn collect(
     api: &Api,
     master_list: &MasterList,
@@ -18,6 +20,7 @@ pub(super) fn collect(
     let settings = api.consensus.tables().settings();
     let mut warnings = Vec::new();
 
+    // Warn about file roots that no reachable master is watching.
     for unwatched in api.followers.unwatched_roots(reachable) {
         warnings.push(ClusterWarning {
             check: "sources".into(),
@@ -28,6 +31,7 @@ pub(super) fn collect(
         });
     }
 
+    // Warn about settings in a master's configuration that the replicated settings override.
     for (master, configured) in configured {
         for overridden in settings.overridden(configured) {
             warnings.push(ClusterWarning {

@@ -1,11 +1,12 @@
-//! Scheduled backups: how old the newest one is, and whether they work.
+//! Metrics of scheduled backups: the age of the newest one, and whether they succeed.
 
 use super::{count, counter, gauge, seconds};
 use crate::routes::Api;
 use prometheus_client::registry::{Registry, Unit};
 use std::time::Duration;
 
-/// Nothing is registered on a master that makes none: an alert on a missing figure would never end.
+/// Registers the metrics of scheduled backups. A master without a backup schedule registers none,
+/// because an alert on its backups would fire forever.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let (Some(schedule), Some(cluster)) = (&api.schedule, api.consensus.tables().cluster()) else {
         return;
@@ -13,7 +14,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     let status = schedule.status(cluster);
     if let Some(age) = status.age_seconds {
-        let help = "Time since the newest scheduled backup was finished";
+        let help = "Time since the newest scheduled backup finished";
         registry.register_with_unit(
             "backup_age",
             help,
@@ -22,12 +23,28 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         );
     }
 
-    let (made, failed) = schedule.outcomes();
-    counter(registry, "backups_created", "Scheduled backups that were made since the start", made);
-    counter(registry, "backups_failed", "Scheduled backups that failed since the start", failed);
-    let good = u64::from(status.failure.is_none());
-    count(registry, "backup_last_success", "1 unless the last scheduled backup failed", good);
-    let help = "Length of the newest scheduled backup";
+    let (created, failed) = schedule.outcomes();
+    counter(
+        registry,
+        "backups_created",
+        "Scheduled backups created since this master started",
+        created,
+    );
+    counter(
+        registry,
+        "backups_failed",
+        "Scheduled backups that failed since this master started",
+        failed,
+    );
+    let last_succeeded = u64::from(status.failure.is_none());
+    count(
+        registry,
+        "backup_last_success",
+        "0 if the last scheduled backup failed, otherwise 1",
+        last_succeeded,
+    );
+
+    let help = "Size of the newest scheduled backup";
     registry.register_with_unit("backup_newest", help, Unit::Bytes, gauge(status.bytes));
-    count(registry, "backups_kept", "Scheduled backups in the directory", status.kept);
+    count(registry, "backups_kept", "Scheduled backups in the backup directory", status.kept);
 }

@@ -1,4 +1,4 @@
-//! Revisions of files and pillar on this master.
+//! Metrics of the file and pillar revisions on this master.
 
 use crate::routes::Api;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -8,36 +8,39 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 use saltern_wire::files::TreeKind;
 
+/// The metric label for the tree: files or pillar.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Tree {
     tree: &'static str,
 }
 
+/// Registers, for each tree, the usable and missing revisions, the bytes fetched from other
+/// masters, and the resets of corrupt repositories.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
-    let [usable, lacking]: [Family<Tree, Gauge>; 2] = Default::default();
+    let [usable, missing]: [Family<Tree, Gauge>; 2] = Default::default();
     let [fetched, resets]: [Family<Tree, Counter>; 2] = Default::default();
     for tree in TreeKind::ALL {
         let label = Tree { tree: tree.as_str() };
-        let figures = api.files.figures(tree);
-        usable.get_or_create(&label).set(figures.usable.cast_signed());
-        lacking.get_or_create(&label).set(figures.lacking.cast_signed());
-        fetched.get_or_create(&label).inc_by(figures.fetched_bytes);
-        resets.get_or_create(&label).inc_by(figures.resets);
+        let stats = api.files.figures(tree);
+        usable.get_or_create(&label).set(stats.usable.cast_signed());
+        missing.get_or_create(&label).set(stats.lacking.cast_signed());
+        fetched.get_or_create(&label).inc_by(stats.fetched_bytes);
+        resets.get_or_create(&label).inc_by(stats.resets);
     }
 
-    registry.register("files_revisions", "Usable revisions, of all environments", usable);
+    registry.register("files_revisions", "Usable revisions across all environments", usable);
     registry.register(
         "files_revisions_missing",
-        "Usable revisions that this master does not hold",
-        lacking,
+        "Usable revisions that are missing on this master",
+        missing,
     );
 
     registry.register_with_unit(
         "files_fetched",
-        "Packs that came from other masters",
+        "Size of the git packs fetched from other masters",
         Unit::Bytes,
         fetched,
     );
 
-    registry.register("files_resets", "Repositories that were thrown away as corrupt", resets);
+    registry.register("files_resets", "Repositories discarded because they were corrupt", resets);
 }

@@ -1,9 +1,10 @@
-//! What a master counts, in the text that Prometheus reads.
+//! The Prometheus metrics of a master.
 //!
-//! Names bear their unit and `_total` where they only rise. Most figures are read from their owners
-//! when they are asked for; only what no other module keeps is counted here. **It refuses** labels
-//! whose values an operator or minion chooses without bound: no minion id, no jid, no user, no
-//! path.
+//! A metric's name includes its unit, and a counter's name ends in `_total`. Most values are read
+//! from the modules that own them at each scrape. Only the API's request metrics are stored here.
+//!
+//! No label may have an unbounded set of values chosen by operators or minions. There are therefore
+//! no labels for minion ids, jids, users or paths.
 
 mod backup;
 mod files;
@@ -27,23 +28,24 @@ use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-/// Bounds of the request duration buckets, in seconds: from a read in memory to a proposal that
-/// waits for an election.
+/// The bucket bounds of the request duration histogram, in seconds. They range from a read in
+/// memory to a proposal that waits for an election.
 const REQUEST_SECONDS: [f64; 9] = [0.001, 0.005, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0];
 
-/// The class of a status code.
+/// The metric label for the class of an HTTP status code, such as `2xx`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Class {
     class: &'static str,
 }
 
-/// A master, by name.
+/// The metric label for another master's name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Peer {
     peer: String,
 }
 
-/// Gauges that are read from their owners at every scrape, and counters of the API.
+/// The request metrics of the API. Rendering adds all other metrics of the master, which are read
+/// from their owners at each scrape.
 pub struct Metrics {
     requests: Family<Class, Counter>,
     request_seconds: Histogram,
@@ -56,13 +58,14 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Nothing counted yet.
+    /// Creates the request metrics, with all counts at zero.
     pub fn new() -> Self {
         Self { requests: Family::default(), request_seconds: Histogram::new(REQUEST_SECONDS) }
     }
 
-    /// A request of the API was answered. For a stream the time is until its head was sent.
-    pub fn handle_answered(&self, status: StatusCode, took: Duration) {
+    /// Records the status and duration of a finished API request. For a stream, `duration` is the
+    /// time until the response headers were sent.
+    pub fn handle_answered(&self, status: StatusCode, duration: Duration) {
         let class = match status.as_u16() {
             200..=299 => "2xx",
             400..=499 => "4xx",
@@ -71,25 +74,28 @@ impl Metrics {
         };
 
         self.requests.get_or_create(&Class { class }).inc();
-        self.request_seconds.observe(took.as_secs_f64());
+        self.request_seconds.observe(duration.as_secs_f64());
     }
 
-    /// Everything, as text.
+    /// Collects all metrics of the master and returns them in the OpenMetrics text format.
+    ///
+    /// Fails only if a metric cannot be encoded.
     pub fn render(&self, api: &Api) -> Result<String, fmt::Error> {
         let mut registry = Registry::with_prefix("saltern");
         registry.register(
             "api_requests",
-            "Requests of the API that were answered",
+            "Completed API requests, by HTTP status class",
             self.requests.clone(),
         );
 
         registry.register_with_unit(
             "api_request_duration",
-            "Time until a request of the API was answered",
+            "Time taken to respond to an API request",
             Unit::Seconds,
             self.request_seconds.clone(),
         );
 
+        // All other metrics are read from their owners now.
         raft(&mut registry, api);
         fleet(&mut registry, api);
         room(&mut registry, api);
@@ -101,40 +107,44 @@ impl Metrics {
         counter(
             &mut registry,
             "pillar_renderings",
-            "Pillars that were not found in the cache",
+            "Pillar renderings caused by cache misses",
             api.pillar.renderings(),
         );
 
         moves::register(&mut registry, api);
         traffic::register(&mut registry, api);
         process(&mut registry);
+
         let mut text = String::new();
         encode(&mut text, &registry)?;
         Ok(text)
     }
 }
 
-/// The group and this master's place in it.
+/// Registers the metrics of Raft: quorum contact, this master's log, the membership, and the links
+/// to the other masters.
 fn raft(registry: &mut Registry, api: &Api) {
     let status = api.consensus.status();
     let quorum = &status.quorum;
+
+    // Contact with a majority.
     let contact = u64::from(quorum.contact);
     count(
         registry,
         "quorum_contact",
-        "1 while this master has heard a majority within its lease",
+        "1 if this master has had contact with a quorum within its lease",
         contact,
     );
 
     count(
         registry,
         "quorum_fresh",
-        "1 while this master hears a majority and is known to have caught up since it does",
+        "1 if this master has contact with a quorum and has caught up since gaining it",
         u64::from(quorum.fresh),
     );
 
     let stale = quorum.stale_ms.unwrap_or(0);
-    let help = "Time since the last contact to a majority, 0 while that is fresh";
+    let help = "Time since the last contact with a quorum, or 0 while the contact is fresh";
     registry.register_with_unit(
         "quorum_stale",
         help,
@@ -142,47 +152,57 @@ fn raft(registry: &mut Registry, api: &Api) {
         seconds(Duration::from_millis(stale)),
     );
 
+    // This master's role and log.
     let leads = quorum.leader == Some(api.consensus.id());
-    count(registry, "raft_leader", "1 while this master leads", u64::from(leads));
-    count(registry, "raft_term", "Raft term", quorum.term);
-    count(registry, "raft_last_log_index", "Newest entry in this master's log", status.last_log);
+    count(registry, "raft_leader", "1 if this master is the Raft leader", u64::from(leads));
+    count(registry, "raft_term", "Current Raft term", quorum.term);
+    count(
+        registry,
+        "raft_last_log_index",
+        "Index of the last entry in this master's Raft log",
+        status.last_log,
+    );
 
     count(
         registry,
         "raft_applied_index",
-        "Newest entry that this master has applied",
+        "Index of the last log entry that this master has applied",
         status.applied,
     );
 
     count(
         registry,
         "feature_level",
-        "What every voter is known to understand",
+        "Feature level that all voters are known to support",
         u64::from(api.consensus.tables().level()),
     );
 
+    // The checks that compare the replicated state between masters.
     let checked = api.consensus.tables().checks().last().map_or(0, |check| check.index);
     count(
         registry,
         "state_checked_index",
-        "Newest entry at which the states of masters are compared",
+        "Log index of the latest state comparison between masters",
         checked,
     );
 
-    let help = "Newest entry at which states of masters differ and no majority tells which is \
-                right; 0 for none";
+    let help = "Latest log index at which the masters' states differ without a majority for \
+                any of them, or 0 if there is none";
     count(registry, "state_divergence_index", help, api.consensus.split());
+
+    // The membership.
     let voters = status.members.iter().filter(|member| member.voter).count();
-    count(registry, "raft_voters", "Masters that vote", voters as u64);
+    count(registry, "raft_voters", "Number of voting masters", voters as u64);
 
     count(
         registry,
         "raft_learners",
-        "Masters that follow without a vote",
+        "Number of non-voting masters (Raft learners)",
         (status.members.len() - voters) as u64,
     );
 
-    let help = "How many more voting masters may die before writes stop, as this master sees it";
+    let help = "Number of additional voters that can fail before writes stop, as seen by \
+                this master";
     count(
         registry,
         "failure_tolerance",
@@ -190,6 +210,7 @@ fn raft(registry: &mut Registry, api: &Api) {
         u64::from(crate::routes::cluster::failure_tolerance(&status)),
     );
 
+    // One series for each other master.
     let master_list = api.master_list();
     let reachable: Family<Peer, Gauge> = Family::default();
     let round_trip: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();
@@ -202,99 +223,99 @@ fn raft(registry: &mut Registry, api: &Api) {
         }
     }
 
-    registry.register("peer_reachable", "1 while the master answers this one's probes", reachable);
+    registry.register(
+        "peer_reachable",
+        "1 if the peer responds to this master's probes",
+        reachable,
+    );
     registry.register_with_unit(
         "peer_round_trip",
-        "Round trip of the last probe",
+        "Round-trip time of the last probe to this peer",
         Unit::Seconds,
         round_trip,
     );
 }
 
-/// Minions, keys and jobs.
+/// Registers the metrics of minions, keys, jobs and presence.
 fn fleet(registry: &mut Registry, api: &Api) {
     let counts = api.consensus.tables().counts();
-    count(registry, "minions_accepted", "Minions whose key is accepted", counts.accepted);
+    count(registry, "minions_accepted", "Minions with an accepted key", counts.accepted);
 
     count(
         registry,
         "minions_cloned",
-        "Minions under whose key two agents worked",
+        "Minions whose key was used by two agents",
         api.consensus.tables().count_cloned(),
     );
 
-    count(registry, "keys_pending", "Keys that wait for an operator", counts.pending);
-    count(registry, "jobs_open", "Jobs that a minion owes an answer for", counts.open_jobs);
+    count(registry, "keys_pending", "Minion keys pending an operator's decision", counts.pending);
+    count(registry, "jobs_open", "Jobs still waiting for a return from a minion", counts.open_jobs);
 
     let connected = api.presence.all().len() as u64;
-    count(
-        registry,
-        "minions_connected",
-        "Minions with a session on a master that answers",
-        connected,
-    );
+    count(registry, "minions_connected", "Minions connected to a responsive master", connected);
 
-    let own = api.presence.sessions_of(api.consensus.id()).unwrap_or(0);
-    count(registry, "sessions", "Accepted minions with a session on this master", own);
+    let own_sessions = api.presence.sessions_of(api.consensus.id()).unwrap_or(0);
+    count(registry, "sessions", "Accepted minions connected to this master", own_sessions);
 
     let coverage = api.presence.coverage();
     count(
         registry,
         "presence_masters_reporting",
-        "Masters whose sessions are known now",
+        "Masters currently reporting their minion sessions",
         u64::from(coverage.heard),
     );
 
     count(
         registry,
         "presence_masters",
-        "Masters whose sessions should be known",
+        "Masters expected to report their minion sessions",
         u64::from(coverage.all),
     );
 }
 
-/// Room on the disk of the data directory.
+/// Registers the metrics of free space on the disk of the data directory.
 fn room(registry: &mut Registry, api: &Api) {
     let space = api.consensus.space();
-    let room = api.consensus.space().room();
+    let disk = api.consensus.space().room();
     let bytes = Unit::Bytes;
     registry.register_with_unit(
         "disk_free",
-        "Free on the disk of the data directory",
+        "Free space on the disk of the data directory",
         bytes.clone(),
-        gauge(room.free_bytes),
+        gauge(disk.free_bytes),
     );
 
     registry.register_with_unit(
         "disk_reserve",
-        "To be kept free there",
+        "Space to keep free on the disk of the data directory",
         bytes,
-        gauge(room.reserve_bytes),
+        gauge(disk.reserve_bytes),
     );
 
-    let help = "0 while there is room; 1 no returns, 2 no jobs, 3 key revocations only, \
-                4 nothing is taken";
-    count(registry, "disk_level", help, room.level() as u64);
+    let help = "Disk pressure level: 0 normal, 1 returns rejected, 2 jobs rejected, 3 only \
+                key revocations accepted, 4 all writes rejected";
+    count(registry, "disk_level", help, disk.level() as u64);
 
     counter(
         registry,
         "disk_rejections",
-        "Proposals that were refused for want of room",
+        "Proposals rejected because of low disk space",
         space.refusals(),
     );
 }
 
-/// This process, as the kernel sees it; absent where there is no `/proc`.
+/// Registers the build version and this process's memory and file descriptors. The last two are
+/// left out if `/proc` is unavailable.
 fn process(registry: &mut Registry) {
     let version: Family<Version, Gauge> = Family::default();
     version.get_or_create(&Version { version: env!("CARGO_PKG_VERSION") }).set(1);
-    registry.register("build_info", "Always 1; the label says which build this is", version);
+    registry.register("build_info", "Always 1, with the build version as a label", version);
 
     if let Ok(memory) = Process::myself().and_then(|process| process.statm()) {
         let gauge = gauge(memory.resident.saturating_mul(procfs::page_size()));
         registry.register_with_unit(
             "process_resident_memory",
-            "Memory that the process holds",
+            "Resident memory size of the process",
             Unit::Bytes,
             gauge,
         );
@@ -304,34 +325,38 @@ fn process(registry: &mut Registry) {
         count(
             registry,
             "process_open_descriptors",
-            "File descriptors that are open",
+            "Number of open file descriptors",
             descriptors.count() as u64,
         );
     }
 }
 
-/// Which build this is.
+/// The metric label for the version of this build.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Version {
     version: &'static str,
 }
 
+/// Registers a gauge with the given value.
 fn count(registry: &mut Registry, name: &str, help: &str, value: u64) {
     registry.register(name, help, gauge(value));
 }
 
+/// Registers a counter with the given value.
 fn counter(registry: &mut Registry, name: &str, help: &str, value: u64) {
     let counter: Counter = Counter::default();
     counter.inc_by(value);
     registry.register(name, help, counter);
 }
 
+/// Returns a gauge set to `value`, capped at `i64::MAX`.
 fn gauge(value: u64) -> Gauge {
     let gauge: Gauge = Gauge::default();
     gauge.set(cast::saturating::<i64>(value));
     gauge
 }
 
+/// Returns a gauge set to `value` in seconds.
 fn seconds(value: Duration) -> Gauge<f64, AtomicU64> {
     let gauge = Gauge::<f64, AtomicU64>::default();
     gauge.set(value.as_secs_f64());

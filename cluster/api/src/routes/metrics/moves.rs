@@ -1,4 +1,4 @@
-//! Minions that change masters, and standby sessions.
+//! Metrics of minions that move between masters, and of standby sessions.
 
 use super::count;
 use crate::routes::Api;
@@ -7,30 +7,32 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::{Registry, Unit};
 
-/// Why a minion came from another master.
+/// The metric label for the reason why a minion moved here from another master.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Came {
     reason: &'static str,
 }
 
+/// Registers the metrics of standby sessions and of minions that moved to this master.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
-    let help = "Sessions that wait here for minions that work through another master";
+    let help = "Standby sessions of minions whose primary session is on another master";
     count(registry, "sessions_standby", help, api.sessions.roster().counts().standby);
-    let help =
-        "Minions that cannot reach this master's fan-out and get every job through their sessions";
+    let help = "Minions that cannot reach this master's fan-out and receive all jobs over \
+                their sessions";
     count(registry, "sessions_without_fanout", help, api.sessions.roster().without_fanout().len());
+
     let moves = api.sessions.moves();
-    let came: Family<Came, Counter> = Family::default();
+    let arrivals: Family<Came, Counter> = Family::default();
     for (reason, count) in moves.counts() {
-        came.get_or_create(&Came { reason: reason.name() }).inc_by(count);
+        arrivals.get_or_create(&Came { reason: reason.name() }).inc_by(count);
     }
 
     registry.register(
         "minion_moves",
-        "Minions that came here from another master, by reason",
-        came,
+        "Minions that moved to this master from another, by reason",
+        arrivals,
     );
-    let help = "Time from a minion's word that it works through this master from now on until it \
-                has its seat";
+
+    let help = "Time from a minion's request to move to this master until its admission";
     registry.register_with_unit("minion_move", help, Unit::Seconds, moves.seats().clone());
 }

@@ -1,4 +1,5 @@
-//! The load on a master, and what it does about it: queues, refusals, expired work, the ZMTP proxy.
+//! Metrics of a master's load and backpressure: queues, rejections, expired work and the ZMTP
+//! proxy.
 
 use super::{count, counter, gauge, seconds};
 use crate::routes::Api;
@@ -10,36 +11,38 @@ use prometheus_client::registry::{Registry, Unit};
 use saltern_consensus::admission::rejections::{Queue, Reason};
 use saltern_wire::cast;
 
-/// Why something was refused.
+/// The metric label for the reason of a rejection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RejectionLabels {
     reason: &'static str,
 }
 
-/// Where something waited.
+/// The metric label for the queue in which work expired.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Waited {
     queue: &'static str,
 }
 
-/// A lane of proposals.
+/// The metric label for a proposal lane: control or bulk.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Lane {
     lane: &'static str,
 }
 
-/// One of the two databases of a master.
+/// The metric label for one of a master's two databases: the Raft log or the tables.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Database {
     database: &'static str,
 }
 
-/// What the ZMTP proxy did with a connection, or the queue with a minion that wants to attach.
+/// The metric label for an event in the ZMTP proxy or in the queue of minions that want to connect.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Event {
     event: &'static str,
 }
 
+/// Registers the metrics of load and backpressure: rejected and expired work, sessions, queued
+/// returns, proposals in flight, the databases and the ZMTP proxy.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let rejections = api.rejections();
     let refused: Family<RejectionLabels, Counter> = Family::default();
@@ -51,9 +54,11 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     registry.register(
         "rejections",
-        "What was refused, by reason; a session that is read more slowly counts as well",
+        "Rejected work, including throttled sessions, by reason",
         refused,
     );
+
+    // Work that expired while it was queued.
     let expired: Family<Waited, Counter> = Family::default();
     for queue in Queue::ALL {
         expired.get_or_create(&Waited { queue: queue.name() }).inc_by(rejections.expired(queue));
@@ -61,58 +66,65 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     registry.register(
         "expired",
-        "Work that was dropped because its caller stopped waiting, by queue",
+        "Work dropped because its caller stopped waiting, by queue",
         expired,
     );
+
+    // Frames on the fan-out socket, which publishes to all minions at once.
     let (published, failed) = rejections.frames();
-    counter(registry, "fanout_frames", "Frames that were handed to the fan-out", published);
+    counter(registry, "fanout_frames", "Frames published on the fan-out socket", published);
 
     counter(
         registry,
         "fanout_frames_failed",
-        "Frames that could not be handed to the fan-out",
+        "Frames that could not be published on the fan-out socket",
         failed,
     );
 
+    // Minion sessions, and the queue for opening one.
     let counts = api.sessions.roster().counts();
     count(
         registry,
         "sessions_attached",
-        "Sessions on this master, accepted or not",
+        "Minion sessions on this master, whether or not the key is accepted",
         counts.attached,
     );
 
-    let strangers = counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
+    let unaccepted = counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
     count(
         registry,
         "sessions_unaccepted",
-        "Sessions of minions that are not accepted (yet)",
-        strangers,
+        "Sessions of minions whose key is not accepted",
+        unaccepted,
     );
 
     queue(registry, api);
-    let held = gauge(cast::saturating::<u64>(api.sessions.inbox().held_bytes()));
+
+    // Data from minions that is not in the log yet, and the credit that limits it.
+    let inbox_bytes = gauge(cast::saturating::<u64>(api.sessions.inbox().held_bytes()));
     registry.register_with_unit(
         "inbox_queued",
-        "What minions sent and the log has not taken yet",
+        "Data received from minions and not yet written to the log",
         Unit::Bytes,
-        held,
+        inbox_bytes,
     );
 
-    let (given, waiting) = api.sessions.credit().figures();
-    let help = "What minions were given to send of their outboxes and the log has not taken yet";
-    registry.register_with_unit("credit_granted", help, Unit::Bytes, gauge(given));
-    let help = "Minions that wait for their turn to send what is in their outboxes";
+    let (granted_bytes, waiting) = api.sessions.credit().figures();
+    let help = "Send credit granted to minions for outbox data not yet written to the log";
+    registry.register_with_unit("credit_granted", help, Unit::Bytes, gauge(granted_bytes));
+    let help = "Minions waiting for credit to send their outbox data";
     count(registry, "credit_waiting", help, cast::saturating::<u64>(waiting));
+
+    // Proposals in flight, and the databases that they are written to.
     let (control, bulk) = api.consensus.lanes();
     let proposals: Family<Lane, Gauge> = Family::default();
-    for (lane, taken) in [("control", control), ("bulk", bulk)] {
-        proposals.get_or_create(&Lane { lane }).set(cast::saturating::<i64>(taken));
+    for (lane, in_flight) in [("control", control), ("bulk", bulk)] {
+        proposals.get_or_create(&Lane { lane }).set(cast::saturating::<i64>(in_flight));
     }
 
     registry.register(
         "proposals_in_flight",
-        "Proposals under way at this master while it leads, by lane",
+        "Proposals in flight on this master as the leader, by lane",
         proposals,
     );
     databases(registry, api);
@@ -125,25 +137,28 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
         registry.register(
             "zmtp_proxy_events",
-            "What the ZMTP proxy did with connections of minions, by event",
+            "Events on minion connections in the ZMTP proxy, by event",
             events,
         );
     }
 }
 
-/// The queue of those who want to attach.
+/// Registers the metrics of the admission queue, which paces minions that want to open a session.
 fn queue(registry: &mut Registry, api: &Api) {
     let queue = api.sessions.queue();
-    let help = "Minions that may attach here a second: from what a handshake takes, \
-                and the setting attach_per_second";
+    let help = "New minion sessions allowed per second, based on the handshake cost and the \
+                attach_per_second setting";
     count(registry, "attach_rate", help, queue.rate as u64);
-    let help = "Time that the cryptography of a handshake takes this master, on average";
+
+    let help = "Average time spent on cryptography per handshake";
     registry.register_with_unit("handshake_cost", help, Unit::Seconds, seconds(queue.cost));
-    let help = "Time over which this master's minions would spread if it died: \
-                at most the setting reconnect_window_ms_max";
+
+    let help = "Period over which this master's minions would reconnect if it failed, \
+                limited by the reconnect_window_ms_max setting";
     let window = seconds(api.sessions.reconnect_window());
     registry.register_with_unit("reconnect_window", help, Unit::Seconds, window);
-    let help = "Slots for attaching that are given and not yet taken";
+
+    let help = "Connection slots granted to minions and not yet used";
     count(registry, "attach_slots_waiting", help, cast::saturating::<u64>(queue.waiting));
 
     let slots: Family<Event, Counter> = Family::default();
@@ -158,14 +173,16 @@ fn queue(registry: &mut Registry, api: &Api) {
         slots.get_or_create(&Event { event }).inc_by(value);
     }
 
-    let help = "Those who wanted to attach: entered at once, slots given, taken and expired, \
-                sent away without a slot";
+    let help = "Admission queue events: entered (admitted immediately), slot granted, taken \
+                or expired, and rejected (no slot)";
     registry.register("attach_slots", help, slots);
 }
 
-/// How the log and the tables keep up.
+/// Registers the metrics that show whether the databases of the log and the tables keep up with
+/// writes.
 fn databases(registry: &mut Registry, api: &Api) {
-    let [stopped, slowed, unflushed, owed]: [Family<Database, Gauge>; 4] = Default::default();
+    let [stopped, slowed, unflushed, compaction_pending]: [Family<Database, Gauge>; 4] =
+        Default::default();
     for (database, pressure) in api.consensus.group().pressures() {
         let set = |family: &Family<Database, Gauge>, value: u64| {
             family.get_or_create(&Database { database }).set(cast::saturating::<i64>(value));
@@ -173,16 +190,16 @@ fn databases(registry: &mut Registry, api: &Api) {
         set(&stopped, u64::from(pressure.stopped));
         set(&slowed, pressure.slowed_to_bytes_per_s);
         set(&unflushed, pressure.unflushed_bytes);
-        set(&owed, pressure.owed_bytes);
+        set(&compaction_pending, pressure.owed_bytes);
     }
 
-    let help = "1 while writes to the database wait until it has caught up: \
-                returns are refused until then";
+    let help = "1 if database writes are stalled, during which returns are rejected";
     registry.register("write_stopped", help, stopped);
-    let help = "Bytes per second that writes to the database are slowed to, 0 while they are not";
+    let help = "Write rate limit of the database in bytes per second, or 0 if it is not \
+                throttled";
     registry.register("write_throttle_bytes_per_second", help, slowed);
-    let help = "Rows of the database that are in memory only";
+    let help = "Size of the database's data that is not yet flushed from memory";
     registry.register_with_unit("unflushed", help, Unit::Bytes, unflushed);
-    let help = "What the database has to rewrite before its files are in order";
-    registry.register_with_unit("compaction_pending", help, Unit::Bytes, owed);
+    let help = "Size of the database's data that is waiting for compaction";
+    registry.register_with_unit("compaction_pending", help, Unit::Bytes, compaction_pending);
 }

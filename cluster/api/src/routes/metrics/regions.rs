@@ -1,4 +1,4 @@
-//! Distances between masters, and the timing that has to fit them.
+//! Metrics of the latency between masters, and of the Raft timing that must suit it.
 
 use super::{Peer, count, seconds};
 use crate::routes::Api;
@@ -10,34 +10,37 @@ use saltern_wire::master::master_name;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-/// Registers what is known of the latencies to the other masters.
+/// Registers the round-trip times to the other masters, Raft's heartbeat interval, and whether the
+/// cluster's timing profile fits. Registers nothing if this master has no master list yet.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let Some(master_list) = api.master_list() else { return };
-    let half: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();
-    let most: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();
+
+    let p50: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();
+    let p99: Family<Peer, Gauge<f64, AtomicU64>> = Family::default();
     for master in master_list.masters.iter().filter(|master| master.id != api.consensus.id()) {
-        let Some(way) = api.consensus.latencies().to(master.id) else { continue };
+        let Some(latency) = api.consensus.latencies().to(master.id) else { continue };
         let label = Peer { peer: master_name(Some(&master_list), master.id) };
-        half.get_or_create(&label).set(Duration::from_micros(way.p50_us).as_secs_f64());
-        most.get_or_create(&label).set(Duration::from_micros(way.p99_us).as_secs_f64());
+        p50.get_or_create(&label).set(Duration::from_micros(latency.p50_us).as_secs_f64());
+        p99.get_or_create(&label).set(Duration::from_micros(latency.p99_us).as_secs_f64());
     }
 
-    let help = "Round trip that half of the probes of the last minutes did not exceed";
-    registry.register_with_unit("peer_round_trip_p50", help, Unit::Seconds, half);
-    let help = "Round trip that ninety-nine of a hundred probes of the last minutes did not exceed";
-    registry.register_with_unit("peer_round_trip_p99", help, Unit::Seconds, most);
+    let help = "Median of recent round-trip times to this peer";
+    registry.register_with_unit("peer_round_trip_p50", help, Unit::Seconds, p50);
+    let help = "99th percentile of recent round-trip times to this peer";
+    registry.register_with_unit("peer_round_trip_p99", help, Unit::Seconds, p99);
 
     let timing = duty::status(&api.consensus, &master_list);
     let heartbeat = seconds(Duration::from_millis(api.consensus.timing().heartbeat_ms));
     registry.register_with_unit(
         "raft_heartbeat_interval",
-        "Raft's timing on this master",
+        "Raft heartbeat interval on this master",
         Unit::Seconds,
         heartbeat,
     );
 
-    let help = "1 while a round trip between voters is longer than the cluster's profile bears";
+    let help = "1 if the round-trip time between voters exceeds the limit of the cluster's \
+                timing profile";
     count(registry, "profile_latency_exceeded", help, u64::from(timing.latency_warning.is_some()));
-    let help = "Masters that run with another timing than the cluster's profile";
+    let help = "Masters whose Raft timing differs from the cluster's profile";
     count(registry, "profile_mismatched_masters", help, timing.mismatched_masters.len() as u64);
 }

@@ -1,15 +1,16 @@
-//! What the group's traffic and its disk are like: heartbeats, snapshots on their way, how large
-//! everything is.
+//! Metrics of Raft's traffic and storage: heartbeats, snapshot transfers, and sizes on disk.
 
 use super::{count, counter, gauge, seconds};
 use crate::routes::Api;
 use prometheus_client::registry::{Registry, Unit};
 
+/// Registers the metrics of heartbeats and snapshot transfers, and the sizes of the log, the
+/// snapshots and the tables.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let group = api.consensus.group();
     let metered = group.meters().read(api.consensus.clock().monotonic());
-    let help = "Longest heartbeat of the last minute that was answered, there and back, \
-                while this master leads";
+    let help = "Longest round-trip time of an acknowledged heartbeat in the last minute, \
+                while this master is the leader";
     registry.register_with_unit(
         "heartbeat_max",
         help,
@@ -18,21 +19,24 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     );
 
     let limit = std::time::Duration::from_millis(group.config().heartbeat_ms) * 3 / 4;
-    let help = "Within how long a heartbeat has to be answered: three quarters of its interval";
+    let help = "Timeout for a heartbeat response: three quarters of the heartbeat interval";
     registry.register_with_unit("heartbeat_limit", help, Unit::Seconds, seconds(limit));
-    let help = "Heartbeats that a master which was reached did not answer in time";
+    let help = "Heartbeats to a reachable master that timed out";
     counter(registry, "heartbeats_unanswered", help, metered.heartbeats_unanswered);
-    let help = "Bytes of snapshots that were sent to other masters";
+
+    // Snapshot transfers.
+    let help = "Snapshot bytes sent to other masters";
     counter(registry, "snapshot_sent_bytes", help, metered.snapshot_sent_bytes);
-    let help = "Bytes of snapshots that came from other masters";
+    let help = "Snapshot bytes received from other masters";
     counter(registry, "snapshot_received_bytes", help, metered.snapshot_received_bytes);
-    let help = "Bytes of announced snapshots that were here already and did not travel again";
+    let help = "Bytes of incoming snapshots that were already present and not transferred again";
     counter(registry, "snapshot_reused_bytes", help, metered.snapshot_kept_bytes);
 
+    // Sizes on disk.
     let bytes = || Unit::Bytes;
     registry.register_with_unit(
         "raft_log",
-        "Entries in this master's log",
+        "Size of the entries in this master's Raft log",
         bytes(),
         gauge(group.log_bytes()),
     );
@@ -40,21 +44,22 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let machine = group.machine();
     registry.register_with_unit(
         "snapshots",
-        "Snapshots that are kept, files that they share with the state counted each time",
+        "Size of the retained snapshots, counting files shared with the replicated \
+                state each time",
         bytes(),
         gauge(machine.snapshots().bytes()),
     );
 
-    // One that cannot be asked is on its way to its end.
-    if let Ok(state) = machine.tables().disk_bytes() {
+    // If the size cannot be read, the database is about to shut down, so the metric is left out.
+    if let Ok(table_bytes) = machine.tables().disk_bytes() {
         registry.register_with_unit(
             "state",
-            "Tables of the truth on the disk",
+            "Size of the replicated state on disk",
             bytes(),
-            gauge(state),
+            gauge(table_bytes),
         );
     }
 
     let index = machine.snapshots().current().map_or(0, |snapshot| snapshot.manifest.applied);
-    count(registry, "snapshot_index", "Newest entry in the newest snapshot", index);
+    count(registry, "snapshot_index", "Index of the last log entry in the newest snapshot", index);
 }
