@@ -1,4 +1,4 @@
-//! Writers and minions that put load on the core from inside of a master.
+//! Simulated writers and minions that put load on the Raft log from inside a master.
 
 use crate::question::{Bench, map};
 use crate::stock::{for_job, outcome, parts};
@@ -22,29 +22,32 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Bytes of a write's payload.
+/// The size of a write's payload, in bytes.
 const PAYLOAD_BYTES: usize = 256;
 
-/// Bytes of one return of [`fill`]: results of `pkg.list`, say.
+/// The size of one return in [`fill`], in bytes. This is typical for the result of `pkg.list`.
 const FILL_BYTES: usize = 32 * 1024;
 
-/// Minions that fill at one time: their returns stay below the inbox's room.
+/// The number of minions that send returns concurrently in [`fill`]. Together their returns stay
+/// below the inbox's capacity.
 const FILLERS: u32 = 128;
 
-/// Minions with returns of the largest size at one time; more would be refused for want of room.
+/// The number of minions that send returns of the maximum size concurrently. More would exceed the
+/// inbox's capacity and be refused.
 const LARGE_SENDERS: u32 = 2;
 
-/// How long one call may take.
+/// The time limit for one call to the inbox.
 const CALL_WITHIN: Duration = Duration::from_secs(60);
 
-/// Pause before a call that was refused is made again.
+/// The pause before a refused call is retried.
 const REFUSED_PAUSE: Duration = Duration::from_millis(5);
 
-/// Stamps of mine values: every write is news, also after a restart.
+/// The counter in the stamps of mine values. Together with the current time, it makes every write
+/// newer than the last, even after a restart.
 static COUNTER: AtomicU64 = AtomicU64::new(0);
 
-/// A write: the newest value of one mine function of the minion of this number, from 0. There is
-/// one: see [`prepare`].
+/// Builds one benchmark write: a new mine value for the minion with the zero-based index `writer`.
+/// [`prepare`] must have created that minion.
 pub fn note(bench: &Bench, writer: u32) -> Command {
     let counter = COUNTER.fetch_add(1, Ordering::Relaxed);
     let minion = Ordinal(1 + writer);
@@ -54,12 +57,15 @@ pub fn note(bench: &Bench, writer: u32) -> Command {
     Command::Mine(MineCommand::Report { minion, reports })
 }
 
-/// Makes accepted minions, if there are fewer than `wanted`. The cluster accepts every key.
-pub async fn prepare(bench: &Bench, wanted: u32) -> anyhow::Result<Map<String, Value>> {
+/// Enrolls minions until `desired` are accepted, and returns their number as `minions`. The
+/// benchmark's cluster accepts every key automatically.
+///
+/// Fails if a key submission is rejected or cannot be committed.
+pub async fn prepare(bench: &Bench, desired: u32) -> anyhow::Result<Map<String, Value>> {
     let entropy = Arc::clone(&bench.io.entropy);
-    let held = accepted(bench);
+    let existing = accepted(bench);
     let mut enrolling = JoinSet::new();
-    for number in held..wanted {
+    for number in existing..desired {
         let identity = Identity::from_seed(draw(&*entropy));
         let minion: MinionId = format!("bench-{number}").parse().context("a name")?;
         let command = Command::Key(KeyCommand::Submit {
@@ -68,6 +74,7 @@ pub async fn prepare(bench: &Bench, wanted: u32) -> anyhow::Result<Map<String, V
             source: None,
         });
 
+        // Submit all keys concurrently, retrying while the leader is busy.
         let consensus = bench.consensus.clone();
         enrolling.spawn(async move {
             loop {
@@ -89,15 +96,19 @@ pub async fn prepare(bench: &Bench, wanted: u32) -> anyhow::Result<Map<String, V
     Ok(map(json!({ "minions": accepted(bench) })))
 }
 
+/// Returns the number of accepted minions.
 fn accepted(bench: &Bench) -> u32 {
     cast::saturating::<u32>(bench.consensus.tables().accepted_ordinals().len())
 }
 
-/// Entries of one write each.
+/// Measures writes that each take their own log entry, from `writers` concurrent writers for
+/// `duration`. Returns their count and latencies.
+///
+/// Fails on any error other than a busy leader or a missing quorum.
 pub async fn single(
     bench: &Bench,
     writers: u32,
-    within: Duration,
+    duration: Duration,
 ) -> anyhow::Result<Map<String, Value>> {
     let write = |bench: Bench, writer: u32| async move {
         let written = bench.consensus.propose(ProposeRequest::control(note(&bench, writer))).await;
@@ -107,14 +118,17 @@ pub async fn single(
             Err(error) => Err(error.into()),
         }
     };
-    run_writers(bench, writers, within, write).await
+    run_writers(bench, writers, duration, write).await
 }
 
-/// Returns through the inbox, each by a minion that waits for its verdict.
+/// Measures small job returns, which the inbox batches into log entries. Each of `writers` minions
+/// waits for its return to be committed before it sends the next, for `duration`.
+///
+/// Fails if a job cannot be opened or a return is rejected.
 pub async fn batched(
     bench: &Bench,
     writers: u32,
-    within: Duration,
+    duration: Duration,
 ) -> anyhow::Result<Map<String, Value>> {
     let small = Arc::new(parts(&outcome(PAYLOAD_BYTES, &*bench.io.entropy))?);
     let write = move |bench: Bench, _: u32| {
@@ -124,41 +138,51 @@ pub async fn batched(
             give_back(&bench, ordinal, for_job(&small, jid)).await.map(|refused| refused == 0)
         }
     };
-    run_writers(bench, writers, within, write).await
+    run_writers(bench, writers, duration, write).await
 }
 
-/// Every minion returns for one job, all at once.
+/// Opens one job for all minions and measures how long it takes to commit all of their returns,
+/// sent at once.
+///
+/// Fails if the job cannot be opened or a return is rejected.
 pub async fn returns_of_one_job(bench: &Bench) -> anyhow::Result<Map<String, Value>> {
     let (jid, minions) = bench.stock.open().await?;
     let small = Arc::new(parts(&outcome(PAYLOAD_BYTES, &*bench.io.entropy))?);
     let started = bench.io.clock.monotonic();
-    let mut all = JoinSet::new();
+    let mut senders = JoinSet::new();
     for ordinal in 1..=minions {
         let bench = bench.clone();
         let small = Arc::clone(&small);
-        all.spawn(async move { give_back(&bench, Ordinal(ordinal), for_job(&small, jid)).await });
+        senders
+            .spawn(async move { give_back(&bench, Ordinal(ordinal), for_job(&small, jid)).await });
     }
 
     let mut refused = 0;
-    while let Some(given) = all.join_next().await {
-        refused += given??;
+    while let Some(result) = senders.join_next().await {
+        refused += result??;
     }
 
     let took = bench.io.clock.monotonic().saturating_sub(started);
     Ok(map(json!({ "count": minions, "seconds": took.as_secs_f64(), "refused": refused })))
 }
 
-/// Puts `mib` of returns into the state.
+/// Adds `mib` MiB of job returns to the replicated state, and returns the time taken as `seconds`.
+///
+/// Fails if a job cannot be opened or a return is rejected.
 pub async fn fill(bench: &Bench, mib: u64) -> anyhow::Result<Map<String, Value>> {
     let started = bench.io.clock.monotonic();
-    let left = Arc::new(AtomicU64::new(mib * 1024 * 1024 / FILL_BYTES as u64));
+    let remaining = Arc::new(AtomicU64::new(mib * 1024 * 1024 / FILL_BYTES as u64));
+
+    // Each task claims one return at a time from the shared count, until none remains.
     let mut fillers = JoinSet::new();
     for _ in 0..FILLERS {
         let bench = bench.clone();
-        let left = Arc::clone(&left);
+        let remaining = Arc::clone(&remaining);
         fillers.spawn(async move {
-            while left
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
+            while remaining
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
+                    remaining.checked_sub(1)
+                })
                 .is_ok()
             {
                 let (jid, ordinal) = bench.stock.take().await?;
@@ -177,26 +201,29 @@ pub async fn fill(bench: &Bench, mib: u64) -> anyhow::Result<Map<String, Value>>
     Ok(map(json!({ "seconds": took.as_secs_f64() })))
 }
 
-/// How long the revocation of a key takes, one after the other; `large`: while minions send returns
-/// of the largest size.
+/// Measures the latency of key revocations by alternately rejecting and accepting one key for
+/// `duration`. If `large` is set, minions send returns of the maximum size at the same time.
+///
+/// Fails if there is no key, a proposal fails, or a sender of large returns fails.
 pub async fn revoke(
     bench: &Bench,
-    within: Duration,
+    duration: Duration,
     large: bool,
 ) -> anyhow::Result<Map<String, Value>> {
-    let sending = Arc::new(AtomicU64::new(0));
+    let sent_bytes = Arc::new(AtomicU64::new(0));
     let mut senders = JoinSet::new();
     if large {
         let huge = Arc::new(parts(&outcome(RETURN_BYTES_MAX - 1024, &*bench.io.entropy))?);
         for _ in 0..LARGE_SENDERS {
             let bench = bench.clone();
             let huge = Arc::clone(&huge);
-            let sending = Arc::clone(&sending);
-            senders.spawn(async move { send_large(&bench, &huge, &sending).await });
+            let sent_bytes = Arc::clone(&sent_bytes);
+            senders.spawn(async move { send_large(&bench, &huge, &sent_bytes).await });
         }
     }
 
-    // Not one of the first, who send: what a minion without a key sends is refused.
+    // Use the last key. The first minions are the ones that send returns, which would be refused
+    // while their key is rejected.
     let victim = bench
         .consensus
         .tables()
@@ -205,12 +232,13 @@ pub async fn revoke(
         .next_back()
         .context("there is a key: prepare first")?;
 
+    // Time one key change after another.
     let target = (victim.minion.clone(), victim.fingerprint());
     let mut reject = true;
     let tally = {
         let mut tally = Tally::default();
         let clock = &bench.io.clock;
-        let end = clock.monotonic() + within;
+        let end = clock.monotonic() + duration;
         while clock.monotonic() < end {
             let keys = vec![target.clone()];
             let by = String::from("bench");
@@ -229,26 +257,26 @@ pub async fn revoke(
         tally
     };
 
-    // A sender that has ended by itself has failed.
+    // A sender never finishes on its own unless it has failed.
     if let Some(ended) = senders.try_join_next() {
         ended?.context("a sender of large returns ended early")?;
     }
 
     senders.abort_all();
-    let mut answer = tally.answer(within);
-    answer.insert(
+    let mut response = tally.answer(duration);
+    response.insert(
         "large_mib".into(),
-        json!(sending.load(Ordering::Relaxed) as f64 / f64::from(1 << 20)),
+        json!(sent_bytes.load(Ordering::Relaxed) as f64 / f64::from(1 << 20)),
     );
-    Ok(answer)
+    Ok(response)
 }
 
-/// Large returns, one after the other, piece by piece as a session sends them; ends with an error
-/// only.
-async fn send_large(bench: &Bench, huge: &[ReturnPart], sent: &AtomicU64) -> anyhow::Result<()> {
+/// Sends the large return `parts` for one job after another, part by part as a minion's session
+/// does. Adds the bytes to `sent`. Returns only on an error.
+async fn send_large(bench: &Bench, parts: &[ReturnPart], sent: &AtomicU64) -> anyhow::Result<()> {
     loop {
         let (jid, ordinal) = bench.stock.take().await?;
-        for part in for_job(huge, jid) {
+        for part in for_job(parts, jid) {
             let bytes = part.body.len() as u64;
             give_back(bench, ordinal, vec![part]).await?;
             sent.fetch_add(bytes, Ordering::Relaxed);
@@ -256,12 +284,14 @@ async fn send_large(bench: &Bench, huge: &[ReturnPart], sent: &AtomicU64) -> any
     }
 }
 
-/// So many writers, each making its next write when the last one is acknowledged. A write answers
-/// whether it was taken.
+/// Runs `writers` concurrent tasks for `duration`, and returns their combined count and latencies.
+///
+/// Each task calls `write` again as soon as its last call has finished. `write` returns `true` if
+/// the write was acknowledged, and `false` if it was refused.
 async fn run_writers<F, W>(
     bench: &Bench,
     writers: u32,
-    within: Duration,
+    duration: Duration,
     write: F,
 ) -> anyhow::Result<Map<String, Value>>
 where
@@ -270,7 +300,9 @@ where
 {
     let clock = Arc::clone(&bench.io.clock);
     let started = clock.monotonic();
-    let end = started + within;
+    let end = started + duration;
+
+    // Each writer has its own tally. The tallies are merged at the end.
     let mut tasks = JoinSet::new();
     for writer in 0..writers {
         let bench = bench.clone();
@@ -279,13 +311,13 @@ where
         tasks.spawn(async move {
             let mut tally = Tally::default();
             loop {
-                let begun = clock.monotonic();
-                if begun >= end {
+                let write_started = clock.monotonic();
+                if write_started >= end {
                     return anyhow::Ok(tally);
                 }
 
                 if write(bench.clone(), writer).await? {
-                    tally.note(clock.monotonic().saturating_sub(begun));
+                    tally.note(clock.monotonic().saturating_sub(write_started));
                 } else {
                     tally.refused += 1;
                     tokio::time::sleep(REFUSED_PAUSE).await;
@@ -294,25 +326,26 @@ where
         });
     }
 
-    let mut all = Tally::default();
+    let mut total = Tally::default();
     while let Some(tally) = tasks.join_next().await {
-        all.add(tally??);
+        total.add(tally??);
     }
 
-    Ok(all.answer(clock.monotonic().saturating_sub(started)))
+    Ok(total.answer(clock.monotonic().saturating_sub(started)))
 }
 
-/// One minion's return, until it is recorded; how often it was refused before.
+/// Sends the `parts` of a return of the minion `ordinal` to the inbox, and retries until they are
+/// recorded. Returns the number of refused attempts.
 async fn give_back(bench: &Bench, ordinal: Ordinal, parts: Vec<ReturnPart>) -> anyhow::Result<u64> {
     let mut refused = 0;
     loop {
         let asker = Asker { ordinal, deadline: bench.io.clock.monotonic() + CALL_WITHIN };
         match bench.inbox.record(asker, parts.clone()).await {
             Ok((verdicts, _)) => {
-                let good =
+                let is_recorded =
                     |verdict: &Recorded| matches!(verdict, Recorded::Committed | Recorded::Part);
                 anyhow::ensure!(
-                    verdicts.iter().all(good),
+                    verdicts.iter().all(is_recorded),
                     "returns for {} got {verdicts:?}",
                     jid_of(&parts)
                 );

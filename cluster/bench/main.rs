@@ -1,16 +1,16 @@
-//! `raft-member`: a master of `ops/bench raft`, with the generator of its load inside.
+//! `raft-member`: the master that `ops/bench raft` runs, with a built-in load generator.
 //!
 //! ```text
-//!   saltern-bench ──▶ {"do": …} a line ──▶ SALTERN_BENCH_SOCKET ──▶ load, gap ──▶ Truth, Inbox ──▶ the real core
-//!                 ◀── {name: number, …} a line ◀──
+//!   saltern-bench ──▶ {"do": …} ──▶ SALTERN_BENCH_SOCKET ──▶ load, gap ──▶ Consensus, Inbox
+//!                 ◀── {name: number, …} ◀──
 //! ```
 //!
-//! It takes the arguments of `saltern-master` and is one in everything; beside it, questions on a
-//! unix socket are answered, each a measurement. Load that came from outside would measure its own
-//! way in: TLS, HTTP and JSON cost more than a write.
+//! This program is a complete master and takes the arguments of `saltern-master`. In addition, it
+//! accepts requests on a Unix socket, one JSON object per line, and runs a measurement for each.
+//! The load is generated inside the process because TLS, HTTP and JSON cost more than a write, so
+//! load from outside would mostly measure them.
 //!
-//! **It refuses** nothing that it is asked to do: the directory that the socket lives in belongs to
-//! the benchmark.
+//! Requests are not authenticated, because the socket's directory belongs to the benchmark.
 
 mod gap;
 mod load;
@@ -23,12 +23,12 @@ use question::{Bench, answer_all};
 use saltern_cluster::program::{Arguments, main_beside};
 use std::process::ExitCode;
 
-/// Names the socket for questions.
+/// The environment variable with the path of the socket for benchmark requests.
 const SOCKET_VARIABLE: &str = "SALTERN_BENCH_SOCKET";
 
-/// Entries and batches of 100 KiB and more come and go by the thousand a second, across threads: a
-/// third of what a return costs was spent in the C library's allocator
-/// (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
+/// The allocator, the same as in `saltern-master`. Thousands of entries and batches of 100 KiB and
+/// more are allocated and freed each second, across threads. With the C library's allocator, that
+/// was a third of the cost of a return (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -50,6 +50,7 @@ fn main() -> ExitCode {
         }
     };
 
+    // Run a normal master, and serve benchmark requests once it has started.
     let socket = std::env::var_os(SOCKET_VARIABLE);
     let code = runtime.block_on(main_beside(arguments, |node| {
         if let Some(socket) = socket {

@@ -1,4 +1,5 @@
-//! Questions on the socket, one a line, each answered by one line.
+//! Serves the benchmark's requests on a Unix socket. Each request and each response is one line of
+//! JSON.
 
 use crate::stock::Stock;
 use crate::{gap, load};
@@ -19,39 +20,41 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// How long a snapshot may take to be made.
+/// The time limit for creating a snapshot.
 const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(300);
 
-/// What may be asked.
+/// A request from the benchmark driver.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "do", rename_all = "snake_case")]
 enum Question {
-    /// Where this member stands.
+    /// Reports this master's Raft status.
     Where,
-    /// Makes so many accepted minions, if there are fewer.
+    /// Enrolls minions until at least `minions` are accepted.
     Prepare { minions: u32 },
-    /// Writes of 256 bytes, one entry each, by so many writers at once.
+    /// Measures writes of 256 bytes, one log entry each, from `writers` concurrent writers.
     Single { writers: u32, millis: u64 },
-    /// Opens jobs until so many returns are owed: what the next question takes is not what it
-    /// measures.
+    /// Opens jobs until `returns` returns are outstanding, so that the next measurement does not
+    /// include opening them.
     LayIn { returns: u64 },
-    /// Returns of 256 bytes through the inbox, by so many minions at once.
+    /// Measures returns of 256 bytes through the inbox, from `writers` concurrent minions.
     Batched { writers: u32, millis: u64 },
-    /// A job for all minions, and all of their returns at once.
+    /// Opens a job for all minions and measures all of their returns, sent at once.
     Returns,
-    /// Writes from here on, at any leader: the longest time without an acknowledgement.
+    /// Writes through this master to any leader, and measures the longest time without an
+    /// acknowledgement.
     Gap { millis: u64 },
-    /// So many bytes of returns into the state.
+    /// Adds `mib` MiB of returns to the replicated state.
     Fill { mib: u64 },
-    /// A revocation again and again, without and with large returns.
+    /// Measures repeated key revocations. If `large` is set, large returns are sent at the same
+    /// time.
     Revoke { millis: u64, large: bool },
-    /// Asks that master to lead.
+    /// Transfers leadership to the master `to`.
     Transfer { to: u64 },
-    /// A snapshot, until it is made.
+    /// Creates a Raft snapshot and measures how long that takes.
     Snapshot,
 }
 
-/// What the measurements need of a running master.
+/// The parts of a running master that the measurements use.
 #[derive(Clone)]
 pub struct Bench {
     pub consensus: Consensus,
@@ -61,7 +64,7 @@ pub struct Bench {
 }
 
 impl Bench {
-    /// Of `node`, with an inbox of its own.
+    /// Creates the benchmark's handle for `node`, and starts a separate inbox for its returns.
     pub fn new(node: &Node) -> Self {
         let replica: Arc<dyn Replica> = Arc::new(node.consensus.clone());
         let clock = Arc::clone(&node.io.clock);
@@ -71,8 +74,9 @@ impl Bench {
         Self { consensus: node.consensus.clone(), inbox, io: node.io.clone(), stock }
     }
 
-    async fn answer(&self, question: Question) -> anyhow::Result<Map<String, Value>> {
-        match question {
+    /// Runs the measurement or action that `request` names, and returns its results.
+    async fn answer(&self, request: Question) -> anyhow::Result<Map<String, Value>> {
+        match request {
             Question::Where => Ok(self.position()),
             Question::Prepare { minions } => load::prepare(self, minions).await,
             Question::Single { writers, millis } => {
@@ -112,22 +116,24 @@ impl Bench {
         }))
     }
 
+    /// Triggers a snapshot and waits until one covers the current log index. Returns the time taken
+    /// as `seconds`.
     async fn snapshot(&self) -> anyhow::Result<Map<String, Value>> {
         let started = self.io.clock.monotonic();
         let group = self.consensus.group();
-        let wanted = self.consensus.revision().0;
-        let made = async {
+        let target_index = self.consensus.revision().0;
+        let created = async {
             group.snapshot().await?;
             loop {
                 let current = group.machine().snapshots().current();
-                if current.is_some_and(|snapshot| snapshot.manifest.applied >= wanted) {
+                if current.is_some_and(|snapshot| snapshot.manifest.applied >= target_index) {
                     return anyhow::Ok(());
                 }
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
 
-        tokio::time::timeout(SNAPSHOT_PATIENCE, made)
+        tokio::time::timeout(SNAPSHOT_PATIENCE, created)
             .await
             .context("the snapshot was not made in time")??;
         let took = self.io.clock.monotonic().saturating_sub(started);
@@ -135,7 +141,7 @@ impl Bench {
     }
 }
 
-/// The object in `value`.
+/// Returns the fields of the JSON object `value`, or an empty map if it is not an object.
 pub fn map(value: Value) -> Map<String, Value> {
     match value {
         Value::Object(map) => map,
@@ -143,48 +149,55 @@ pub fn map(value: Value) -> Map<String, Value> {
     }
 }
 
-/// Answers questions until `stop`.
+/// Listens on the Unix socket `path` and serves benchmark requests until `stop` is cancelled.
+/// Socket errors are logged and also stop it.
 pub async fn answer_all(path: PathBuf, bench: Bench, stop: CancellationToken) {
-    // Left over from an earlier life, if it is there.
+    // Remove the socket of an earlier run, if there is one.
     let _ = std::fs::remove_file(&path);
 
     let listener = match UnixListener::bind(&path) {
         Ok(listener) => listener,
         Err(error) => {
-            return tracing::error!(%error, path = %path.display(), "no questions can be asked");
+            tracing::error!(%error, path = %path.display(), "no questions can be asked");
+            return;
         }
     };
 
-    let mut conversations = JoinSet::new();
+    let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => {
                     let bench = bench.clone();
-                    conversations.spawn(async move {
+                    connections.spawn(async move {
                         if let Err(error) = converse(stream, &bench).await {
                             tracing::warn!(%error, "a conversation ended early");
                         }
                     });
                 }
-                Err(error) => return tracing::error!(%error, "no more questions can be asked"),
+                Err(error) => {
+                    tracing::error!(%error, "no more questions can be asked");
+                    return;
+                }
             },
-            Some(_) = conversations.join_next() => {}
+            Some(_) = connections.join_next() => {}
         }
     }
 }
 
+/// Serves the requests of one connection in order. A failed request gets a response with the field
+/// `error`.
 async fn converse(stream: UnixStream, bench: &Bench) -> anyhow::Result<()> {
     let (read, mut write) = stream.into_split();
     let mut lines = BufReader::new(read).lines();
     while let Some(line) = lines.next_line().await? {
-        let answered = match serde_json::from_str(&line) {
-            Ok(question) => bench.answer(question).await,
+        let result = match serde_json::from_str(&line) {
+            Ok(request) => bench.answer(request).await,
             Err(error) => Err(error.into()),
         };
-        let answer = answered.unwrap_or_else(|error| map(json!({ "error": format!("{error:#}") })));
-        write.write_all(format!("{}\n", Value::Object(answer)).as_bytes()).await?;
+        let response = result.unwrap_or_else(|error| map(json!({ "error": format!("{error:#}") })));
+        write.write_all(format!("{}\n", Value::Object(response)).as_bytes()).await?;
     }
     Ok(())
 }

@@ -1,5 +1,4 @@
-//! A stock of outstanding returns: jobs opened in advance, and which minion is next to return for
-//! them.
+//! Opens jobs in advance, so that the benchmark has a supply of outstanding returns to send.
 
 use anyhow::Context;
 use parking_lot::Mutex;
@@ -12,16 +11,19 @@ use saltern_wire::{JobId, Map, Ordinal, RequestId, Value};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// How long a job of the benchmark may be accepted: longer than any of its runs.
+/// The time to live of a benchmark job, in milliseconds. It is longer than any benchmark run.
 const TTL_MS: u64 = 3_600_000;
 
-/// Opens jobs for all minions and hands out who returns for which.
+/// A pool of open jobs for all minions. It hands out each pair of job and minion once, for the
+/// benchmark to send that return.
 pub struct Stock {
     jobs: Arc<Jobs>,
     entropy: Arc<dyn Entropy>,
     owed: Mutex<VecDeque<Owed>>,
 }
 
+/// An open job, with the range of minion ordinals (`next..=last`) that have not been handed out
+/// yet.
 struct Owed {
     jid: JobId,
     next: u32,
@@ -29,12 +31,14 @@ struct Owed {
 }
 
 impl Stock {
-    /// Empty.
+    /// Creates a pool without any jobs.
     pub fn new(jobs: Arc<Jobs>, entropy: Arc<dyn Entropy>) -> Self {
         Self { jobs, entropy, owed: Mutex::default() }
     }
 
-    /// Opens one job for all minions: its name, and how many owe an answer.
+    /// Opens one job for all minions. Returns its jid and the number of targeted minions.
+    ///
+    /// Fails if the job cannot be submitted.
     pub async fn open(&self) -> anyhow::Result<(JobId, u32)> {
         let submit = Submit {
             target: Target { kind: TargetKind::Glob, expression: "*".into() },
@@ -55,7 +59,9 @@ impl Stock {
         Ok((submitted.jid, minions))
     }
 
-    /// Opens jobs until `returns` are owed.
+    /// Opens jobs until at least `returns` returns are outstanding.
+    ///
+    /// Fails if a job cannot be submitted.
     pub async fn lay_in(&self, returns: u64) -> anyhow::Result<()> {
         while self.left() < returns {
             let (jid, minions) = self.open().await?;
@@ -64,7 +70,10 @@ impl Stock {
         Ok(())
     }
 
-    /// Who returns next, and for which job; opens another job if none is left.
+    /// Returns the next job and minion to send a return for. Opens another job if the pool is
+    /// empty.
+    ///
+    /// Fails if that job cannot be submitted.
     pub async fn take(&self) -> anyhow::Result<(JobId, Ordinal)> {
         loop {
             if let Some(next) = self.take_one() {
@@ -90,7 +99,8 @@ impl Stock {
     }
 }
 
-/// The outcome whose encoding has about `bytes` bytes, of letters that do not compress.
+/// Builds a successful job outcome whose encoding has about `bytes` bytes. Its value is random
+/// text, which barely compresses.
 pub fn outcome(bytes: usize, entropy: &dyn Entropy) -> Outcome {
     let make = |text: String| Outcome {
         kind: OutcomeKind::Finished,
@@ -100,21 +110,23 @@ pub fn outcome(bytes: usize, entropy: &dyn Entropy) -> Outcome {
         duration_ms: 7,
     };
 
-    let frame = saltern_wire::encode(&make(String::new())).len();
-    let mut noise = vec![0; bytes.saturating_sub(frame + 2)];
+    let overhead = saltern_wire::encode(&make(String::new())).len();
+    let mut noise = vec![0; bytes.saturating_sub(overhead + 2)];
     entropy.fill(&mut noise);
 
-    // 64 letters: six random bits a byte.
-    let letter = |byte: &u8| char::from(b'0' + (byte & 63));
-    make(noise.iter().map(letter).collect())
+    // An alphabet of 64 characters gives six random bits per byte.
+    let to_char = |byte: &u8| char::from(b'0' + (byte & 63));
+    make(noise.iter().map(to_char).collect())
 }
 
-/// The parts of `outcome`, for any job.
+/// Splits `outcome` into the parts of a return, with a placeholder jid that [`for_job`] replaces.
+///
+/// Fails if the outcome is too large for a return.
 pub fn parts(outcome: &Outcome) -> anyhow::Result<Vec<ReturnPart>> {
     Ok(ReturnPart::split(JobId::mint(saltern_wire::LogicalTime::ZERO, 0), outcome)?)
 }
 
-/// The same parts for one job.
+/// Returns copies of `parts` that belong to the job `jid`.
 pub fn for_job(parts: &[ReturnPart], jid: JobId) -> Vec<ReturnPart> {
     parts.iter().map(|part| ReturnPart { jid, ..part.clone() }).collect()
 }

@@ -1,49 +1,50 @@
-//! What many writers did together: how much, how long, how late.
+//! Collects the count and the latencies of writes from many writers.
 
 use saltern_wire::cast;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
-/// A measurement as it grows.
+/// The latencies and refusals that a measurement has recorded so far.
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// One a success, in microseconds.
+    /// The latency of each successful write, in microseconds.
     pub took_us: Vec<u32>,
-    /// Attempts that were refused and made again.
+    /// The number of attempts that were refused and retried.
     pub refused: u64,
 }
 
 impl Tally {
-    /// A write took so long.
-    pub fn note(&mut self, took: Duration) {
-        self.took_us.push(cast::saturating::<u32>(took.as_micros()));
+    /// Records the latency of one successful write.
+    pub fn note(&mut self, latency: Duration) {
+        self.took_us.push(cast::saturating::<u32>(latency.as_micros()));
     }
 
-    /// Puts what another writer did to it.
+    /// Adds the results of another writer to this tally.
     pub fn add(&mut self, other: Self) {
         self.took_us.extend(other.took_us);
         self.refused += other.refused;
     }
 
-    /// The answer: `count`, `seconds`, `p50_ms`, `p99_ms`, `max_ms`, `refused`.
-    pub fn answer(mut self, within: Duration) -> Map<String, Value> {
+    /// Summarizes a measurement that ran for `elapsed`, in the fields `count`, `seconds`, `p50_ms`,
+    /// `p99_ms`, `max_ms` and `refused`.
+    pub fn answer(mut self, elapsed: Duration) -> Map<String, Value> {
         self.took_us.sort_unstable();
-        let at = |part: f64| {
-            let place = (self.took_us.len() as f64 * part) as usize;
-            let us = self.took_us.get(place.min(self.took_us.len().saturating_sub(1)));
+        let quantile_ms = |fraction: f64| {
+            let index = (self.took_us.len() as f64 * fraction) as usize;
+            let us = self.took_us.get(index.min(self.took_us.len().saturating_sub(1)));
             f64::from(us.copied().unwrap_or(0)) / 1e3
         };
 
-        let answer = json!({
+        let summary = json!({
             "count": self.took_us.len(),
-            "seconds": within.as_secs_f64(),
-            "p50_ms": at(0.50),
-            "p99_ms": at(0.99),
-            "max_ms": at(1.0),
+            "seconds": elapsed.as_secs_f64(),
+            "p50_ms": quantile_ms(0.50),
+            "p99_ms": quantile_ms(0.99),
+            "max_ms": quantile_ms(1.0),
             "refused": self.refused,
         });
 
-        match answer {
+        match summary {
             Value::Object(map) => map,
             _ => Map::new(),
         }

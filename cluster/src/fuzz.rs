@@ -1,4 +1,8 @@
-//! Fuzz targets: what strangers, operators, other masters and typos may give to a master.
+//! Fuzz targets for the input that a master gets from strangers, operators, other masters and
+//! configuration files.
+//!
+//! Each test first registers sample inputs with `keep!`. The closure in `fuzz!` then checks one
+//! input, and returns whether it was accepted as valid.
 
 use axum::http::Uri;
 use saltern_api::routes::extract::FreshnessQuery;
@@ -36,17 +40,18 @@ use std::path::Path;
 
 #[test]
 fn fuzz_join_token() {
-    let made = JoinToken {
+    let sample = JoinToken {
         addresses: vec![Address::new("m1.example", 4511), Address::new("192.0.2.1", 4511)],
         ca_fingerprint: PublicKey([7; 32]).fingerprint(),
         secret: JoinSecret("00112233445566778899aabbccddeeff".into()),
     };
-    saltern_wire::keep!("join_token", "two_addresses", token::write(&made).into_bytes());
+    saltern_wire::keep!("join_token", "two_addresses", token::write(&sample).into_bytes());
 
     saltern_wire::fuzz!("join_token", |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
         let direct = saltern_wire::decode::<JoinToken>(bytes);
-        // The check in a token keeps mutations from what is inside: that is read as it is as well.
+        // A token's checksum rejects almost every mutated input. So also decode the bytes directly
+        // as a token's content.
         if let Ok(token) = &direct {
             assert_eq!(token::read(&token::write(token)).as_ref(), Ok(token));
         }
@@ -60,15 +65,15 @@ fn fuzz_join_token() {
     });
 }
 
-/// What is inside a join token, without its check.
+/// Fuzzes the content of a join token, bypassing its checksum.
 #[test]
 fn fuzz_join_token_body() {
-    let made = JoinToken {
+    let sample = JoinToken {
         addresses: vec![Address::new("m1.example", 4511)],
         ca_fingerprint: PublicKey([7; 32]).fingerprint(),
         secret: JoinSecret("00112233445566778899aabbccddeeff".into()),
     };
-    saltern_wire::keep!("join_token_body", "one_address", encode(&made));
+    saltern_wire::keep!("join_token_body", "one_address", encode(&sample));
 
     saltern_wire::fuzz!("join_token_body", |bytes: &[u8]| match saltern_wire::decode::<JoinToken>(
         bytes
@@ -100,6 +105,7 @@ fn fuzz_master_yaml() {
     saltern_wire::keep!("master_yaml", "small", small.as_bytes().to_vec());
     saltern_wire::keep!("master_yaml", "full", full.as_bytes().to_vec());
 
+    // Any input must give a consistent configuration or an error message.
     saltern_wire::fuzz!("master_yaml", |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
         match parse_file(Path::new("master.yaml"), &text) {
@@ -121,13 +127,13 @@ fn fuzz_master_yaml() {
     });
 }
 
-/// Reads a body as the extractor does.
+/// Parses a JSON request body the way the API's extractor does.
 fn body<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     assert!(bytes.len() <= API_BODY_BYTES_MAX);
     serde_json::from_slice(bytes).ok()
 }
 
-/// Some keys to decide about.
+/// Returns one minion key in each state, for requests that accept, reject or delete keys.
 fn keys() -> Vec<KeyRecord> {
     let key = |minion: &str, byte, state| KeyRecord {
         minion: minion.parse().expect("an id"),
@@ -149,9 +155,11 @@ fn keys() -> Vec<KeyRecord> {
     ]
 }
 
-/// A line that names the route, then the body.
+/// Fuzzes the JSON bodies of API requests. The first line of an input names the route, and the rest
+/// is the body.
 #[test]
 fn fuzz_api_body() {
+    // Register sample inputs for the routes.
     let submit = br#"submit
 {"target":{"kind":"glob","expression":"web-*"},"function":"cmd.run","arguments":["uptime"],"keywords":{"timeout":5},"ttl_ms":1000}"#;
     saltern_wire::keep!("api_body", "submit", submit[..]);
@@ -160,8 +168,8 @@ fn fuzz_api_body() {
         "accept_glob",
         b"accept\n{\"select\":{\"glob\":\"web-*\"},\"include_decided\":true}"[..]
     );
-    let print = PublicKey([3; 32]).fingerprint().to_string();
-    let reject = format!("reject\n{{\"select\":{{\"fingerprint\":\"{print}\"}}}}");
+    let fingerprint = PublicKey([3; 32]).fingerprint().to_string();
+    let reject = format!("reject\n{{\"select\":{{\"fingerprint\":\"{fingerprint}\"}}}}");
     saltern_wire::keep!("api_body", "reject_fingerprint", reject.into_bytes());
     saltern_wire::keep!("api_body", "delete_all", b"delete\n{\"select\":\"all\"}"[..]);
     saltern_wire::keep!(
@@ -195,16 +203,19 @@ fn fuzz_api_body() {
     let join = [b"join\n".to_vec(), serde_json::to_vec(&join).expect("JSON")].concat();
     saltern_wire::keep!("api_body", "join", join);
 
+    // Parse the body as the route's request type, and run the route's validation on it.
     let keys = keys();
     saltern_wire::fuzz!("api_body", Limits::TARGET, |bytes: &[u8]| {
-        let Some(at) = bytes.iter().position(|byte| *byte == b'\n') else { return false };
-        let (route, json) = (String::from_utf8_lossy(&bytes[..at]).into_owned(), &bytes[at + 1..]);
+        let Some(newline) = bytes.iter().position(|byte| *byte == b'\n') else { return false };
+        let route = String::from_utf8_lossy(&bytes[..newline]).into_owned();
+        let json = &bytes[newline + 1..];
         let decide = |decision| {
             let wanted = body::<KeyDecision>(json)?;
             let selected = select(&keys, decision, &wanted).ok()?;
             assert!(selected.len() <= keys.len());
             Some(())
         };
+
         match route.as_str() {
             "submit" => body::<Submit>(json).and_then(|wanted| {
                 submit::check(&wanted, "root").ok()?;
@@ -229,7 +240,7 @@ fn fuzz_api_body() {
     });
 }
 
-/// Everything behind the question mark of each path that takes a query.
+/// Fuzzes the query strings of the API routes that take one.
 #[test]
 fn fuzz_api_query() {
     for (name, query) in [
@@ -261,17 +272,20 @@ fn fuzz_api_query() {
     });
 }
 
+/// Encodes `body` as a request from one master to another.
 fn question(body: Request) -> Vec<u8> {
     encode(&Numbered { number: 7, deadline_ms: Some(2000), body })
 }
 
+/// Encodes `body` as a response from one master to another.
 fn answer(body: Response) -> Vec<u8> {
     encode(&Numbered { number: 7, deadline_ms: None, body })
 }
 
-/// What another master may say: the hello, questions and answers.
+/// Fuzzes the messages between masters: the hello, requests and responses.
 #[test]
 fn fuzz_mesh_message() {
+    // Register sample messages of several kinds.
     let submit = KeyCommand::Submit {
         minion: "web-1".parse().expect("an id"),
         public_key: PublicKey([3; 32]),
@@ -286,7 +300,7 @@ fn fuzz_mesh_message() {
         actor: None,
     };
 
-    let seat = Seat {
+    let attachment = Seat {
         minion: "web-1".parse().expect("an id"),
         ordinal: Ordinal(1),
         since: LogicalTime::ZERO,
@@ -300,7 +314,7 @@ fn fuzz_mesh_message() {
         boot: 1,
         sequence: 2,
         whole: true,
-        attached: vec![seat],
+        attached: vec![attachment],
         departed: Vec::new(),
         room: Default::default(),
     };
@@ -337,34 +351,43 @@ fn fuzz_mesh_message() {
         saltern_wire::keep!("mesh_message", name, bytes);
     }
 
+    // Any input that decodes must survive being encoded and decoded again.
     saltern_wire::fuzz!("mesh_message", |bytes: &[u8]| {
         if let Some(channel) = Channel::from_hello(bytes) {
             assert_eq!(channel.hello(), bytes);
             return true;
         }
-        let asked = decode_bounded::<Numbered<Request>>(bytes, PEER_MESSAGE_BYTES_MAX);
-        if let Ok(asked) = asked {
-            let again =
-                decode_bounded::<Numbered<Request>>(&encode(&asked), PEER_MESSAGE_BYTES_MAX);
-            // Numbers that are none (NaN in a job's arguments) equal nothing, not even themselves.
-            assert_eq!(again.map(|again| encode(&again)), Ok(encode(&asked)));
+
+        let request = decode_bounded::<Numbered<Request>>(bytes, PEER_MESSAGE_BYTES_MAX);
+        if let Ok(request) = request {
+            let decoded_again =
+                decode_bounded::<Numbered<Request>>(&encode(&request), PEER_MESSAGE_BYTES_MAX);
+            // Compare the encodings, because a NaN in a job's arguments is not equal to itself.
+            assert_eq!(
+                decoded_again.map(|decoded_again| encode(&decoded_again)),
+                Ok(encode(&request))
+            );
             return true;
         }
-        let answered = decode_bounded::<Numbered<Response>>(bytes, PEER_MESSAGE_BYTES_MAX);
-        let Ok(answered) = answered else { return false };
-        let again =
-            decode_bounded::<Numbered<Response>>(&encode(&answered), PEER_MESSAGE_BYTES_MAX);
-        assert_eq!(again.map(|again| encode(&again)), Ok(encode(&answered)));
+
+        let response = decode_bounded::<Numbered<Response>>(bytes, PEER_MESSAGE_BYTES_MAX);
+        let Ok(response) = response else { return false };
+        let decoded_again =
+            decode_bounded::<Numbered<Response>>(&encode(&response), PEER_MESSAGE_BYTES_MAX);
+        assert_eq!(
+            decoded_again.map(|decoded_again| encode(&decoded_again)),
+            Ok(encode(&response))
+        );
         true
     });
 }
 
-/// The names that the targets above use are the ones that the API has.
+/// Checks that the JSON in the sample inputs above matches the API's types.
 #[test]
 fn the_corpus_speaks_the_language_of_the_api() {
-    let wanted = KeyDecision { select: KeySelection::Glob("web-*".into()), include_decided: true };
+    let request = KeyDecision { select: KeySelection::Glob("web-*".into()), include_decided: true };
     assert_eq!(
-        serde_json::to_string(&wanted).expect("JSON"),
+        serde_json::to_string(&request).expect("JSON"),
         r#"{"select":{"glob":"web-*"},"include_decided":true}"#
     );
 
@@ -381,7 +404,7 @@ fn the_corpus_speaks_the_language_of_the_api() {
     assert_eq!(submit::check(&submit, "root"), Ok(()));
 }
 
-/// What comes in headers and says who asks, under which trace, and what was seen last.
+/// Fuzzes the values of API headers: the bearer token, the event cursor and the trace parent.
 #[test]
 fn fuzz_api_header() {
     let token = ApiToken::from_random([7; 40]);
@@ -403,7 +426,7 @@ fn fuzz_api_header() {
     });
 }
 
-/// A minion's return, read as states and laid out.
+/// Fuzzes the parsing and formatting of a minion's return as state results.
 #[test]
 fn fuzz_state_return() {
     saltern_wire::fuzz!("state_return", |bytes: &[u8]| {
@@ -416,12 +439,12 @@ fn fuzz_state_return() {
     });
 }
 
-/// The body of a request for a token: an operator's grant allows no empty target set, and judges
-/// each minion by itself.
+/// Fuzzes the body of a request to create an API token. An operator's grant must refuse an empty
+/// set of minions, and must judge each minion independently.
 #[test]
 fn fuzz_token_request() {
-    let made = br#"{"name":"ci","role":"operator","functions":["test.*","[a-c]x"],"targets":["web-*"],"ttl_ms":60000}"#;
-    saltern_wire::keep!("token_request", "operator", made[..]);
+    let sample = br#"{"name":"ci","role":"operator","functions":["test.*","[a-c]x"],"targets":["web-*"],"ttl_ms":60000}"#;
+    saltern_wire::keep!("token_request", "operator", sample[..]);
 
     let web = "web-1".parse().expect("an id");
     let db = "db-1".parse().expect("an id");
@@ -431,6 +454,7 @@ fn fuzz_token_request() {
         if grant.check().is_err() || check_name(&request.name).is_err() {
             return false;
         }
+
         let ping =
             saltern_wire::function::Invocation::from_words("test.ping", &[]).expect("a call");
         let may = |minions: &[&MinionId]| {

@@ -1,54 +1,59 @@
-//! The runtimes that a master runs on. A burst of handshakes, or of jobs to thousands of minions,
-//! takes its own threads' time.
+//! The Tokio runtimes of a master. They isolate kinds of work from each other, so that a burst of
+//! handshakes or a job for thousands of minions delays only the threads that handle it.
 //!
 //! ```text
-//!   saltern-group    the Raft core, entries and heartbeats to and from other masters     highest priority
-//!   saltern-apply    applies entries, unless they are few and small
+//!   saltern-group    Raft core, entries and heartbeats between masters    highest priority
+//!   saltern-apply    applies log entries, unless they are few and small
 //!   saltern-common   HTTP, the inbox of returns, everything else
-//!   saltern-session  handshakes, sessions, publishing                                    lowest priority
+//!   saltern-session  handshakes, minion sessions, publishing              lowest priority
 //! ```
 //!
-//! Where cores are short the operating system goes by these priorities: a late session is a late
-//! answer, a late heartbeat is an election. The fan-out's socket has a thread of its own beside
-//! them (`saltern_pubsub::zmq`).
+//! The priorities matter when CPU cores are scarce. A late session only delays a response, but a
+//! late heartbeat causes an election. The socket that publishes jobs has one more thread of its own
+//! (`saltern_pubsub::zmq`).
 //!
-//! **Invariants.** What runs on the group's threads takes moments; long work goes to the next two.
-//! The threads are named, so that an operator who looks at a busy master sees which part of it is
+//! Work on the Raft group's thread must be brief. Longer work goes to `saltern-apply` or
+//! `saltern-common`. The threads are named so that an operator can see which part of a master is
 //! busy.
 
 use std::io;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// How nice the threads of sessions are. Each step is a quarter: five are a third of the
-/// processor's time.
+/// The nice value of the threads that serve minion sessions. Each step changes a thread's CPU
+/// weight by about a quarter, so 5 gives a third of the normal share.
 const SESSION_NICE: i32 = 5;
 
-/// How long the threads of a runtime may take to end.
+/// The time that the threads of a runtime get to finish at shutdown.
 pub const END_WITHIN: Duration = Duration::from_secs(1);
 
-/// Threads of the group. Its tasks hand each message on three or four times, and a second thread
-/// would be woken for every one of these.
+/// The number of threads for the Raft group. Its tasks pass each message on three or four times,
+/// and a second thread would be woken for every such step.
 const GROUP_THREADS: usize = 1;
 
-/// Starts the process's own runtime.
+/// Starts the main runtime, `saltern-common`, at the priority of the calling thread.
+///
+/// Fails if that priority cannot be read or the runtime cannot be created.
 pub fn common() -> io::Result<Runtime> {
     start("saltern-common", keep_priority()?, &mut Builder::new_multi_thread())
 }
 
-/// The runtimes beside the process's own. Dropping them ends what runs there without waiting.
+/// The runtimes that a master has besides its main one. Dropping this value shuts them down without
+/// blocking the caller.
 pub struct Isolation {
     runtimes: Vec<Runtime>,
-    /// Where the group runs.
+    /// The runtime of the Raft group.
     pub group: Handle,
-    /// Has one blocking thread, and runs no tasks.
+    /// The runtime that applies log entries. It has one blocking thread and runs no async tasks.
     pub apply: Handle,
-    /// Where sessions and publishing run.
+    /// The runtime for minion sessions and for publishing jobs.
     pub sessions: Handle,
 }
 
 impl Isolation {
-    /// Starts their threads: as many for sessions as there are cores.
+    /// Starts the three runtimes. The one for sessions gets one thread per CPU core.
+    ///
+    /// Fails if the caller's priority cannot be read or a runtime cannot be created.
     pub fn start() -> io::Result<Self> {
         let runtimes = [
             start("saltern-session", give_way, &mut Builder::new_multi_thread())?,
@@ -69,8 +74,10 @@ impl Isolation {
     }
 }
 
-/// What gives a thread the caller's priority. A thread begins with that of its parent, and any
-/// thread may start one for long work.
+/// Returns a hook that sets a new thread's priority to that of the current thread.
+///
+/// A thread inherits the priority of its parent. Without this hook, a blocking thread would get the
+/// priority of whichever thread happened to spawn it.
 fn keep_priority() -> io::Result<impl Fn()> {
     let nice = rustix::process::getpriority_process(None)?;
     Ok(move || {
@@ -80,30 +87,30 @@ fn keep_priority() -> io::Result<impl Fn()> {
     })
 }
 
-/// Has this thread run after the others.
+/// Lowers the priority of the current thread to `SESSION_NICE`.
 fn give_way() {
-    // On Linux a priority is a thread's.
+    // On Linux, this sets the priority of the thread and not of the whole process.
     if let Err(error) = rustix::process::setpriority_process(None, SESSION_NICE) {
         tracing::debug!(%error, "the threads of sessions run with the priority of all others");
     }
 }
 
-/// Starts one. `name` fits into the 15 bytes that the kernel keeps, `first` is what each thread
-/// does first.
+/// Builds a runtime whose threads are called `name` and run `on_start` first. `name` must fit into
+/// the 15 bytes that the kernel stores.
 fn start(
     name: &str,
-    first: impl Fn() + Send + Sync + 'static,
+    on_start: impl Fn() + Send + Sync + 'static,
     builder: &mut Builder,
 ) -> io::Result<Runtime> {
-    builder.thread_name(name).on_thread_start(first).enable_all().build()
+    builder.thread_name(name).on_thread_start(on_start).enable_all().build()
 }
 
 impl Drop for Isolation {
     fn drop(&mut self) {
         for runtime in self.runtimes.drain(..) {
-            // The end of a runtime waits, which must not be done where other tasks run. Who ends
-            // the process waits for long work: were these threads alive then, they would use an
-            // engine whose globals are gone.
+            // Shutting down a runtime blocks, so it must not happen on an async worker thread. The
+            // process waits for blocking tasks before it exits. That matters because a surviving
+            // thread could use the storage engine after its globals are destroyed.
             match Handle::try_current() {
                 Ok(common) => drop(common.spawn_blocking(|| runtime.shutdown_timeout(END_WITHIN))),
                 Err(_) => runtime.shutdown_background(),
@@ -119,35 +126,46 @@ mod tests {
     #[test]
     fn each_kind_of_work_has_its_priority_whichever_thread_asks_for_it() {
         let nice = || rustix::process::getpriority_process(None).expect("one's own");
-        let own = nice();
+        let own_nice = nice();
         let common = common().expect("threads");
         let isolation = Isolation::start().expect("threads");
 
+        // On the group's and the sessions' runtime, read the nice value of a task and that of a
+        // blocking task which it spawns on the common runtime.
         let group = isolation.group.clone();
         let sessions = isolation.sessions.clone();
-        let long = common.handle().clone();
-        let found = common.block_on(async {
+        let common_handle = common.handle().clone();
+        let nice_values = common.block_on(async {
             let [group, sessions] = [group, sessions].map(|runtime| {
-                let long = long.clone();
-                // A thread for long work is started by the thread that asks for it first.
-                runtime.spawn(
-                    async move { (nice(), long.spawn_blocking(nice).await.expect("it runs")) },
-                )
+                let common_handle = common_handle.clone();
+                // A blocking thread is created by the first thread that needs it.
+                runtime.spawn(async move {
+                    (nice(), common_handle.spawn_blocking(nice).await.expect("it runs"))
+                })
             });
             (group.await.expect("it runs"), sessions.await.expect("it runs"))
         });
 
-        let ((first, long_of_group), (last, long_of_sessions)) = found;
-        assert!(first <= own && last == own + SESSION_NICE, "{first} {own} {last}");
-        assert_eq!(long_of_group, own);
+        let ((group_nice, blocking_from_group), (session_nice, blocking_from_sessions)) =
+            nice_values;
+        assert!(
+            group_nice <= own_nice && session_nice == own_nice + SESSION_NICE,
+            "{group_nice} {own_nice} {session_nice}"
+        );
+        assert_eq!(blocking_from_group, own_nice);
 
+        // The apply thread has normal priority even if the group's thread starts it.
         let apply = isolation.apply.clone();
         let applying = isolation
             .group
             .spawn(async move { apply.spawn_blocking(nice).await.expect("it runs") });
-        assert_eq!(common.block_on(applying).expect("it runs"), own);
+        assert_eq!(common.block_on(applying).expect("it runs"), own_nice);
 
-        // Without the privilege to raise its priority, it keeps the one that it inherited.
-        assert!(long_of_sessions == own || first == own, "{long_of_sessions} {own}");
+        // Without the privilege to raise priorities, a blocking thread keeps the low priority that
+        // it inherited from a session thread.
+        assert!(
+            blocking_from_sessions == own_nice || group_nice == own_nice,
+            "{blocking_from_sessions} {own_nice}"
+        );
     }
 }

@@ -1,11 +1,13 @@
-//! `saltern-master`, the program: its subcommands ([`program`]) and the runtimes that it runs on
+//! The `saltern-master` program: its subcommands ([`program`]) and its Tokio runtimes
 //! ([`isolation`]).
 //!
+//! Each of the master's main crates imports only those to its right:
+//!
 //! ```text
-//!   saltern_api ─▶ saltern_members ─▶ saltern_delivery ─▶ saltern_consensus      each imports only what stands right of it
+//!   saltern_api ─▶ saltern_members ─▶ saltern_delivery ─▶ saltern_consensus
 //! ```
 //!
-//! This crate builds the real edges (disk, clock, ZeroMQ, TLS) and hands them to
+//! This crate builds the real dependencies (disk, clock, ZeroMQ, TLS) and passes them to
 //! [`saltern_node::Node`].
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
-//! `saltern-master`: one master of a cluster. Everything is in the library, so that tests reach it.
+//! The entry point of `saltern-master`, one master of a cluster. The logic is in the library, so
+//! that tests can call it.
 
 use clap::Parser;
 use saltern_cluster::isolation;
 use saltern_cluster::program::{Arguments, main_of};
 use std::process::ExitCode;
 
-/// Entries and batches of 100 KiB and more come and go by the thousand a second, across threads: a
-/// third of what a return costs was spent in the C library's allocator
-/// (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
+/// The master's allocator. Thousands of entries and batches of 100 KiB and more are allocated and
+/// freed each second, across threads. With the C library's allocator, that was a third of the cost
+/// of a return (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -17,18 +18,19 @@ fn main() -> ExitCode {
         return code;
     }
 
+    // Set up fault injection and planted bugs, which only tests use.
     saltern_wire::testing::fault::start();
     saltern_wire::testing::planted::start();
 
-    // Before anything is opened: the ZMTP proxies' limits follow from it. What the system refuses
-    // leaves the limit as it was.
+    // Raise the limit on open files first, because the connection limits of the ZMTP proxies are
+    // derived from it. If the system refuses, the limit stays unchanged.
     let descriptors = saltern_pubsub::zmq::raise_descriptor_limit();
 
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => {
-            // Nothing is left to tell if the terminal is gone. clap ends usage errors with 2;
-            // sysexits.h says 64.
+            // Printing fails only if the terminal is gone. clap would exit with 2 on a usage error,
+            // but sysexits.h specifies 64.
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { 64 } else { 0 });
         }

@@ -1,5 +1,8 @@
-//! Raft's messages that the library's defaults would leave unsent: leadership is handed over, and
-//! an isolated member disturbs no leader. And the lanes of a leader: control goes before bulk.
+//! Tests of a Raft group on an in-memory network.
+//!
+//! Some tests cover messages that the Raft library would not send by default: leadership transfer,
+//! and the pre-vote that keeps an isolated member from deposing the leader. Another checks the
+//! leader's lanes: control proposals go before bulk proposals.
 
 use parking_lot::Mutex;
 use saltern_consensus::handle::{Consensus, ProposeError, ProposeRequest};
@@ -29,19 +32,23 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long a condition may take. A busy machine needs a fraction of it.
+/// The longest time that a test waits for a condition. Even a busy machine needs only a fraction of
+/// it.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Who listens where, who is cut off, and each member's disk.
+/// The in-memory network and disks of a test cluster.
 #[derive(Default)]
 struct Net {
+    /// The master that listens at each address, and the channel that takes its incoming links.
     listeners: Mutex<BTreeMap<Address, (MasterId, mpsc::Sender<(MasterId, Link)>)>>,
+    /// The masters that are cut off from all others.
     cut: Mutex<BTreeSet<MasterId>>,
     disks: Mutex<BTreeMap<MasterId, MemoryEngine>>,
-    /// Dials that were refused because one end is cut off.
+    /// The number of dials that were refused because one end was cut off.
     refused: AtomicUsize,
 }
 
+/// One master's transport on the in-memory network.
 struct LocalMesh {
     id: MasterId,
     net: Arc<Net>,
@@ -72,8 +79,9 @@ impl MeshTransport for LocalMesh {
             return Err(closed("cut off"));
         }
 
+        // Connect the two masters with a pipe, whose sends fail while either master is cut off.
         let (near, far) = tokio::io::duplex(1 << 20);
-        let guard = |link: Link| Link {
+        let make_cuttable = |link: Link| Link {
             sender: Box::new(CuttableSender {
                 inner: link.sender,
                 net: Arc::clone(&self.net),
@@ -83,10 +91,10 @@ impl MeshTransport for LocalMesh {
         };
 
         listener
-            .send((self.id, guard(framed(far, "near".into()))))
+            .send((self.id, make_cuttable(framed(far, "near".into()))))
             .await
             .map_err(|_| closed("the listener is gone"))?;
-        Ok(guard(framed(near, "far".into())))
+        Ok(make_cuttable(framed(near, "far".into())))
     }
 
     async fn listen(&self, bind: &Address) -> Result<Box<dyn MeshListener>, TransportError> {
@@ -101,11 +109,13 @@ impl Net {
         self.cut.lock().contains(&id)
     }
 
+    /// Returns the in-memory disk of a master, creating it on first use.
     fn disk(&self, id: MasterId) -> MemoryEngine {
         self.disks.lock().entry(id).or_default().clone()
     }
 }
 
+/// The sending half of a link. Sends fail while the master at either end is cut off.
 struct CuttableSender {
     inner: Box<dyn saltern_wire::io::LinkSender>,
     net: Arc<Net>,
@@ -122,7 +132,7 @@ impl saltern_wire::io::LinkSender for CuttableSender {
     }
 }
 
-/// Serves Raft and nothing else.
+/// A mesh service that admits every master and serves only Raft requests.
 struct OnlyRaft(Arc<RaftService>);
 
 #[async_trait::async_trait]
@@ -155,25 +165,29 @@ fn address(id: MasterId) -> Address {
     Address::new(format!("master-{id}"), 4510)
 }
 
+/// Starts a Raft member with an empty disk. The member is not part of a group yet.
 async fn member(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> Group {
     member_with_mesh(id, net, tasks).await.0
 }
 
+/// Starts a Raft member with an empty disk, and returns its Raft handle and its mesh (the links to
+/// other masters).
 async fn member_with_mesh(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> (Group, Arc<Mesh>) {
     let engine = Arc::new(net.disk(id));
     let log = Log::open(&*engine, Path::new("/log"), FlushBy::Thread, StoreHealth::new())
         .expect("a new log");
-    let state =
+    let tables =
         Tables::open(engine.clone(), Path::new("/state"), StoreHealth::new()).expect("a new state");
     let snapshots = Arc::new(
         Snapshots::open(engine, Path::new("/snapshots"), StoreHealth::new())
             .expect("a new directory"),
     );
-    let machine = Machine::new(state, snapshots, DiskWork::InPlace, Space::endless(id));
+    let machine = Machine::new(tables, snapshots, DiskWork::InPlace, Space::endless(id));
     let transport = Arc::new(LocalMesh { id, net: Arc::clone(net) });
     let mesh = Mesh::new(transport.clone());
 
-    // Slower than the profile lan: these tests run beside others.
+    // These timeouts are longer than those of the `lan` profile, because other tests compete for
+    // the CPU.
     let config = GroupConfig {
         heartbeat_ms: 100,
         election_ms_min: 500,
@@ -181,6 +195,7 @@ async fn member_with_mesh(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> 
         ..GroupConfig::default()
     };
 
+    // Start Raft, and accept connections from the other members.
     let clock = Arc::new(SystemClock::new());
     let (group, raft) =
         Group::start(id, config, Arc::clone(&mesh), log, machine, clock).await.expect("it starts");
@@ -191,22 +206,29 @@ async fn member_with_mesh(id: MasterId, net: &Arc<Net>, tasks: &TaskTracker) -> 
     (group, mesh)
 }
 
-async fn until(group: &Group, what: &str, met: impl Fn(&LeaderState) -> bool) -> LeaderState {
+/// Waits until the member's Raft state satisfies `condition`, and returns that state. Panics with
+/// `description` on timeout.
+async fn until(
+    group: &Group,
+    description: &str,
+    condition: impl Fn(&LeaderState) -> bool,
+) -> LeaderState {
     let wait = async {
         loop {
             let state = group.leader_state();
-            if met(&state) {
+            if condition(&state) {
                 return state;
             }
             group.changed(Duration::from_millis(20)).await;
         }
     };
 
-    let found = tokio::time::timeout(PATIENCE, wait).await;
-    found.unwrap_or_else(|_| panic!("waited for {what} in vain: {:?}", group.leader_state()))
+    let result = tokio::time::timeout(PATIENCE, wait).await;
+    result
+        .unwrap_or_else(|_| panic!("waited for {description} in vain: {:?}", group.leader_state()))
 }
 
-/// Three voters, the first of which leads.
+/// Starts a group of three voters, led by the first.
 async fn three(net: &Arc<Net>, tasks: &TaskTracker) -> Vec<Group> {
     let ids = [MasterId(1), MasterId(2), MasterId(3)];
     let mut groups = Vec::new();
@@ -219,6 +241,7 @@ async fn three(net: &Arc<Net>, tasks: &TaskTracker) -> Vec<Group> {
     // Members cannot be changed before the first membership is committed.
     until(&groups[0], "a leader that has settled", |_| groups[0].leading().is_settled).await;
 
+    // Add each other member as a learner, and promote it once it has caught up.
     for id in &ids[1..] {
         groups[0].add_learner(*id, &address(*id)).await.expect("a learner");
         until(&groups[0], "the learner to catch up", |state| {
@@ -238,8 +261,10 @@ async fn three(net: &Arc<Net>, tasks: &TaskTracker) -> Vec<Group> {
     groups
 }
 
-/// Writes through a leader. One that has just been elected sends the writer away until a majority
-/// has answered it.
+/// Commits one entry through the leader `group`.
+///
+/// Retries on `NotLeader`, because a newly elected leader rejects writes until a majority has
+/// responded to it.
 async fn write(group: &Group) {
     let proposal = Proposal {
         request: None,
@@ -265,8 +290,10 @@ async fn leadership_is_handed_over_on_request() {
     let groups = three(&net, &tasks).await;
     write(&groups[0]).await;
     let before = groups[0].leader_state();
+
     groups[0].transfer(MasterId(2)).await.expect("it can be asked");
     let after = until(&groups[1], "leadership", |state| state.is_self).await;
+
     assert!(after.term > before.term, "a new term began");
 
     until(&groups[0], "the old leader to follow", |state| state.leader == Some(MasterId(2))).await;
@@ -279,6 +306,8 @@ async fn a_member_that_was_cut_off_does_not_disturb_the_leader_when_it_is_back()
     let tasks = TaskTracker::new();
     let groups = three(&net, &tasks).await;
     let before = groups[0].leader_state();
+
+    // Isolate master 3 for many failed dials, while the other two commit entries.
     net.cut.lock().insert(MasterId(3));
     until(&groups[2], "the silence to be noticed", |_| net.refused.load(Ordering::Relaxed) > 20)
         .await;
@@ -289,12 +318,15 @@ async fn a_member_that_was_cut_off_does_not_disturb_the_leader_when_it_is_back()
     let written = groups[0].leader_state().last_log;
     net.cut.lock().clear();
     let back = until(&groups[2], "the member to catch up", |state| state.applied >= written).await;
+
+    // Pre-vote has kept master 3 from raising its term.
     assert_eq!(back.term, before.term, "it asked before it voted for itself, and was told no");
     assert_eq!(groups[0].leader_state().leader, Some(MasterId(1)), "the leader leads on");
     write(&groups[0]).await;
 }
 
-/// Waits for so many heartbeats that tell a follower how far the truth is.
+/// Waits until the follower `group` has been confirmed as up to date by `beats` successive
+/// heartbeats. Returns the time of the last confirmation.
 async fn follow(group: &Group, beats: usize) -> Option<Duration> {
     let mut last = None;
     for _ in 0..beats {
@@ -310,6 +342,8 @@ async fn disks_that_hang_depose_no_leader() {
     let tasks = TaskTracker::new();
     let groups = three(&net, &tasks).await;
     let before = groups[0].leader_state();
+
+    // Hang the disks of both followers, and start a write that they cannot persist.
     let hanging = [2, 3].map(|id| net.disk(MasterId(id)).hang());
     let leader = groups[0].clone();
     let written = tokio::spawn(async move { write(&leader).await });
@@ -318,13 +352,15 @@ async fn disks_that_hang_depose_no_leader() {
     })
     .await;
 
-    // In that time two leaders are elected if heartbeats go unheard.
+    // Fifteen heartbeats last two election timeouts, so lost heartbeats would cause an election by
+    // then.
     follow(&groups[1], 15).await;
-    let answers =
+    let has_recent_quorum =
         |state: &LeaderState| state.quorum_age.is_some_and(|age| age < Duration::from_millis(500));
-    until(&groups[0], "a majority that answers", answers).await;
+    until(&groups[0], "a majority that answers", has_recent_quorum).await;
     assert!(!written.is_finished(), "no majority has it on its disks");
 
+    // Once the disks work again, the write commits in the same term.
     drop(hanging);
     written.await.expect("it is written in the end");
     follow(&groups[2], 5).await;
@@ -344,11 +380,12 @@ async fn a_follower_of_an_idle_group_stays_current_and_one_that_is_cut_off_does_
         "only a leader settles anything"
     );
 
-    // Heartbeats alone carry it on, again and again.
+    // Without any writes, heartbeats keep confirming that both followers are up to date.
     let second = follow(&groups[1], 5).await;
     let third = follow(&groups[2], 5).await;
     assert!(second.is_some() && third.is_some());
 
+    // A follower that is cut off gets no further confirmation, while the other follower does.
     net.cut.lock().insert(MasterId(3));
     until(&groups[2], "the silence to be noticed", |_| net.refused.load(Ordering::Relaxed) > 5)
         .await;
@@ -358,13 +395,18 @@ async fn a_follower_of_an_idle_group_stays_current_and_one_that_is_cut_off_does_
     assert!(groups[2].current() <= stopped, "no leader tells it anything");
 }
 
-/// Proposals of the flood below: many times what may be under way at one time.
+/// The number of bulk proposals in the flood test. It is many times the number that may be in
+/// flight at once.
 const FLOOD: usize = 120;
 
-/// Bytes of each: as many as an entry of the bulk lane may have.
+/// The size in bytes of each proposal in the flood test, which is the most that an entry of the
+/// bulk lane may have.
 const FLOOD_BYTES: usize = 200 * 1024;
 
-/// On one thread, so that the flood does not land while the test waits for a core.
+/// Checks that a control proposal overtakes queued bulk proposals.
+///
+/// The test runs on one thread, so that the flood cannot commit while the test's own task waits for
+/// a core.
 #[tokio::test]
 async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
     let net = Arc::new(Net::default());
@@ -387,30 +429,36 @@ async fn a_revocation_does_not_wait_for_a_flood_of_returns() {
 
     consensus.propose(ProposeRequest::control(Command::Tick)).await.expect("it leads");
 
+    // Flood the bulk lane with large mine reports, and count those that have finished.
     let value = Some(Value::String("x".repeat(FLOOD_BYTES)));
     let reports = vec![MineReport { function: "flood".into(), value, stamp: MineStamp::default() }];
 
     let command = Command::Mine(MineCommand::Report { minion: Ordinal(1), reports });
-    let landed = Arc::new(AtomicUsize::new(0));
+    let finished = Arc::new(AtomicUsize::new(0));
     let mut flood = tokio::task::JoinSet::new();
     for _ in 0..FLOOD {
         let consensus = consensus.clone();
         let command = command.clone();
-        let landed = Arc::clone(&landed);
+        let finished = Arc::clone(&finished);
         flood.spawn(async move {
             let proposed = consensus.propose(ProposeRequest::bulk(command)).await;
-            landed.fetch_add(1, Ordering::Relaxed);
+            finished.fetch_add(1, Ordering::Relaxed);
             proposed
         });
     }
 
+    // Once the flood is under way, a control proposal must commit before half of it has finished.
     let first = flood.join_next().await.expect("a flood").expect("no panic");
     assert!(matches!(first, Ok(_) | Err(ProposeError::Busy)));
     consensus.propose(ProposeRequest::control(Command::Tick)).await.expect("it leads");
-    let before = landed.load(Ordering::Relaxed);
-    assert!(before < FLOOD / 2, "{before} of {FLOOD} bulk proposals went first");
+    let finished_earlier = finished.load(Ordering::Relaxed);
+    assert!(
+        finished_earlier < FLOOD / 2,
+        "{finished_earlier} of {FLOOD} bulk proposals went first"
+    );
+
     while let Some(proposed) = flood.join_next().await {
-        // A machine that is too slow for all of them says so.
+        // On a slow machine some proposals are rejected as `Busy`, which is acceptable.
         assert!(matches!(proposed.expect("no panic"), Ok(_) | Err(ProposeError::Busy)));
     }
 }

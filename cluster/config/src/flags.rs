@@ -18,13 +18,13 @@ pub struct Flags {
     /// Address to listen on
     #[arg(long, value_name = "IP", global = true)]
     pub interface: Option<String>,
-    /// Host that others are told
+    /// Host name or address under which others reach this master
     #[arg(long, value_name = "HOST", global = true)]
     pub advertise: Option<String>,
-    /// Port of the fan-out
+    /// Port on which jobs are published to minions
     #[arg(long, value_name = "PORT", global = true)]
     pub publish_port: Option<String>,
-    /// Port of sessions
+    /// Port for the sessions and returns of minions
     #[arg(long, value_name = "PORT", global = true)]
     pub ret_port: Option<String>,
     /// Port for other masters
@@ -48,10 +48,10 @@ pub struct Flags {
     /// Zone label
     #[arg(long, value_name = "NAME", global = true)]
     pub zone: Option<String>,
-    /// What is logged: error, warning, info, debug or trace
+    /// Log level: error, warning, info, debug or trace
     #[arg(long, short = 'l', value_name = "LEVEL", global = true)]
     pub log_level: Option<String>,
-    /// How a line of the log is written: text or json
+    /// Log format: text or json
     #[arg(long, value_name = "FORMAT", global = true)]
     pub log_format: Option<String>,
     /// Raft's timing for the whole cluster: auto, lan, metro or geo
@@ -60,7 +60,7 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// Returns the name of the key and the value for each flag that was given.
+    /// Returns the configuration key and the value of each flag that was given.
     pub(crate) fn given(&self) -> Vec<(&'static str, &str)> {
         let all = [
             ("id", &self.id),

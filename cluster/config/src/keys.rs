@@ -483,7 +483,7 @@ saltern_config_loader::keys! {
 }
 
 impl MasterKeys {
-    /// Returns those of the keys that are set and that are settings of the whole cluster.
+    /// Returns the cluster-wide settings that this configuration sets, by name.
     pub fn cluster_settings(&self) -> ConfiguredSettings {
         let keys = [
             ("auto_accept", json!(self.auto_accept)),

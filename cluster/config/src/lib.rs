@@ -31,25 +31,26 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Everything that is decided before a master starts.
+/// The complete configuration of a master, with all defaults filled in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// The master's name, unique in the cluster; the host name by default.
+    /// The master's name, which is unique in the cluster. Defaults to the host name.
     pub id: String,
-    /// The address it listens on.
+    /// The IP address that the master listens on.
     pub interface: IpAddr,
-    /// The host under which others reach it: the interface, or the host name if that is a wildcard.
+    /// The host under which others reach this master. Defaults to `interface`, or to the host name
+    /// if `interface` is a wildcard address.
     pub advertise: String,
-    /// Where other masters reach it: the host above and the mesh's port, unless a relay or a
-    /// forwarded port stands before it.
+    /// The address at which other masters reach this one. It is `advertise` with `mesh_port`,
+    /// unless the master is behind a relay or a forwarded port.
     pub mesh_advertise: Address,
-    /// Port of the fan-out.
+    /// The port of the ZeroMQ PUB socket that publishes to all minions (the fan-out).
     pub publish_port: u16,
-    /// Port of sessions.
+    /// The port for the two-way sessions of minions.
     pub ret_port: u16,
-    /// Port for other masters.
+    /// The port for connections from other masters.
     pub mesh_port: u16,
-    /// Port of the operators' API.
+    /// The port of the operators' API.
     pub api_port: u16,
     /// The data directory, mode 0700.
     pub data_dir: PathBuf,
@@ -57,54 +58,57 @@ pub struct Config {
     pub socket: PathBuf,
     /// The file with the API's bearer token, mode 0600.
     pub api_token_file: PathBuf,
-    /// Region label.
+    /// The label of the master's region.
     pub region: String,
-    /// Zone label.
+    /// The label of the master's zone.
     pub zone: String,
-    /// What is logged.
+    /// The least severe level that is logged.
     pub log_level: LogLevel,
-    /// How a line of it is written.
+    /// The format of log lines.
     pub log_format: LogFormat,
-    /// Raft's timing as this file says it: what a master begins with that knows no cluster's yet.
+    /// The Raft timing from this configuration. A master uses it until it learns the cluster's
+    /// timing.
     pub timing: Timing,
-    /// Whether the configuration sets the timing itself. This master then keeps it, whatever the
-    /// cluster's profile is.
+    /// Whether the configuration sets the Raft timing explicitly. If so, this master uses that
+    /// timing regardless of the cluster's profile.
     pub is_own_timing: bool,
-    /// Log entries between two snapshots.
+    /// The number of log entries between two snapshots.
     pub snapshot_entries: u64,
-    /// Log entries that stay below a snapshot, so that a master that was away for a moment needs
-    /// none.
+    /// The number of log entries that are retained before a snapshot, so that a master that was
+    /// briefly offline can catch up without the snapshot.
     pub log_keep_entries: u64,
-    /// MiB of log entries after which a snapshot is made, however few entries they are.
+    /// The size of new log entries, in MiB, that triggers a snapshot regardless of their number.
     pub log_compact_mib: u64,
-    /// MiB of log entries that stay below a snapshot at most.
+    /// The maximum size of the log entries that are retained before a snapshot, in MiB.
     pub log_keep_mib: u64,
-    /// What is to be kept free on the disk of the data directory, in MiB; a share of the disk if
-    /// not set. See `saltern_consensus::space`.
+    /// The space to keep free on the disk of the data directory, in MiB. `None` reserves a share of
+    /// the disk. See `saltern_consensus::space`.
     pub disk_reserve_mib: Option<u64>,
-    /// How many minions this master is to have room for: it does not start where the system does
-    /// not give it what they need. If not set, it serves as many as it has file descriptors for.
+    /// The number of minions that this master must be able to serve. It refuses to start if the
+    /// system's limits are too low for them. With `None`, it serves as many as it has file
+    /// descriptors for.
     pub minions_max: Option<u64>,
-    /// Most connections from one address on each of the two ports for minions, loopback included;
-    /// three quarters of all if not set. See [`saltern_pubsub::zmq::ConnectionLimits`].
+    /// The maximum number of connections from one IP address, including loopback, on each of the
+    /// two minion ports. `None` allows three quarters of all connections. See
+    /// [`saltern_pubsub::zmq::ConnectionLimits`].
     pub connections_per_address_max: Option<u64>,
-    /// The TCP congestion control algorithm of its connections.
+    /// The TCP congestion control algorithm for the master's connections.
     pub tcp_congestion: Congestion,
-    /// Scheduled backups, if this master makes any.
+    /// The schedule of automatic backups, if this master makes any.
     pub backup: Option<BackupPlan>,
-    /// Where this master copies the audit log to.
+    /// The destinations to which this master copies the audit log.
     pub audit_copies: Vec<AuditDestination>,
-    /// The directories and remotes that this master follows.
+    /// The directories and git remotes from which this master publishes files.
     pub sources: SourcesConfig,
-    /// Replicated settings as `init` seeds them.
+    /// The initial values of the replicated settings, which `init` writes into a new cluster.
     pub seeds: Settings,
     /// The cluster settings that this configuration sets.
     pub configured_settings: ConfiguredSettings,
-    /// How it renders pillar.
+    /// The settings for rendering pillar.
     pub pillar: pillar::PillarConfig,
 }
 
-/// A place that the audit log is copied to.
+/// A destination to which the audit log is copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuditDestination {
     /// A file that is appended to. It is opened for each write, so it may be rotated by renaming.
@@ -113,14 +117,15 @@ pub enum AuditDestination {
     Syslog(PathBuf),
 }
 
-/// Backups that a master makes by itself.
+/// The schedule of a master's automatic backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupPlan {
-    /// Where to. Every master that has one writes its own; one or two of them are enough.
+    /// The directory for the backups. Every master with a schedule writes its own backups, and one
+    /// or two such masters are enough.
     pub dir: PathBuf,
-    /// How often.
+    /// The interval between backups.
     pub every: Duration,
-    /// How many are kept.
+    /// The number of backups to retain.
     pub keep: usize,
 }
 
@@ -151,7 +156,7 @@ impl Config {
         SocketAddr::new(self.interface, port)
     }
 
-    /// Returns the addresses that minions, operators and other masters are told.
+    /// Returns the addresses that this master advertises to minions, operators and other masters.
     pub fn endpoints(&self) -> Endpoints {
         let at = |port| Address::new(self.advertise.clone(), port);
         Endpoints {

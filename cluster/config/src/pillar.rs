@@ -1,52 +1,58 @@
-//! The keys of `master.yaml` that concern the pillar, under Salt's names where Salt has them.
+//! The pillar settings of a master. They come from `master.yaml`, under Salt's key names where Salt
+//! has an equivalent.
 
 use saltern_wire::{Map, Value};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// How this master renders pillar.
+/// The settings with which this master renders pillar.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct PillarConfig {
-    /// Merging, Jinja and node groups, as templates see them in `opts`.
+    /// The options for merging, Jinja and node groups, as templates see them in `opts`.
     pub options: Map,
-    /// `ext_pillar`, in order.
+    /// The `ext_pillar` sources, in the order in which they are merged.
     pub external: Vec<External>,
-    /// `ext_pillar_first`: templates see the external pillar, and win over it.
+    /// Whether external sources are read before the pillar tree (`ext_pillar_first`). Templates
+    /// then see the external data and override it.
     pub external_first: bool,
-    /// `pillar_host_access`: templates may run commands and read files on this master.
+    /// Whether templates may run commands and read files on this master (`pillar_host_access`).
     pub host_access: bool,
-    /// The opposite of `pillar_safe_render_error`: minions are told every cause.
+    /// Whether minions get the full text of every rendering error. This is the opposite of
+    /// `pillar_safe_render_error`.
     pub tells_causes: bool,
-    /// `pillar_merge_top_files`: whether other top files than that of `base` count. Unset, those do
-    /// that no token has pushed.
+    /// Whether the top files of environments other than `base` are merged
+    /// (`pillar_merge_top_files`). With `None`, they are merged only for environments to which no
+    /// user has pushed.
     pub merges_tops: Option<bool>,
-    /// `pillar_trust_job_pillar`: the `pillar=` of every job reaches top files, templates and
-    /// external sources, as in Salt.
+    /// Whether top files, templates and external sources see the `pillar=` argument of every job,
+    /// as in Salt, and not only that of admins (`pillar_trust_job_pillar`).
     pub trusts_job_pillar: bool,
-    /// `pillar_trust_pillarenv`: `pillarenv` chooses the top file, as in Salt.
+    /// Whether any `pillarenv` selects the top file of its environment, as in Salt
+    /// (`pillar_trust_pillarenv`).
     pub trusts_pillarenv: bool,
-    /// The processes that render.
+    /// The settings of the processes that render templates.
     pub worker: WorkerConfig,
-    /// Stock Salt.
+    /// The settings for calling stock Salt.
     pub bridge: BridgeConfig,
-    /// `vault`. Each master may have one of its own nearby.
+    /// The Vault server for `ext_pillar`. It is not part of the digest, because each master may use
+    /// its own nearby server.
     #[serde(skip)]
     pub vault: Option<Vault>,
-    /// `gpg_keydir`.
+    /// The directory with the keys for gpg and sops.
     #[serde(skip)]
     pub gpg_keydir: PathBuf,
 }
 
-/// The processes in which this master parses and renders templates.
+/// The settings of the worker processes in which this master parses and renders templates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct WorkerConfig {
-    /// One that calls `saltern_pillar::run_worker_if_asked`. Without it templates run in this
-    /// process, as a simulation needs it.
+    /// The executable to start as a worker. It must call `saltern_pillar::run_worker_if_asked`.
+    /// With `None`, templates run in the master's own process, which simulations require.
     #[serde(skip)]
     pub program: Option<PathBuf>,
-    /// `pillar_memory_mib`: the memory of each.
+    /// The memory limit of each worker, in MiB (`pillar_memory_mib`).
     pub memory_mib: u64,
-    /// `pillar_timeout_seconds`: the time for the templates of one minion.
+    /// The time limit for the templates of one minion, in seconds (`pillar_timeout_seconds`).
     pub timeout_seconds: u64,
 }
 
@@ -56,15 +62,15 @@ impl Default for WorkerConfig {
     }
 }
 
-/// How this master uses stock Salt.
+/// The settings for running stock Salt in a Python process on this master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct BridgeConfig {
-    /// `salt_bridge`.
+    /// Whether stock Salt may be used (`salt_bridge`).
     pub enabled: bool,
-    /// `master_tops`: modules with their arguments.
+    /// The `master_tops` modules with their arguments.
     pub tops: Map,
-    /// `salt_options` and `extension_modules`, which only Python sees. Each master may have its own
-    /// paths and passwords.
+    /// The `salt_options` and `extension_modules`, which only Python sees. They are not part of the
+    /// digest, because each master may have its own paths and passwords.
     #[serde(skip)]
     pub options: Map,
     /// The Python that has stock Salt. If `None`, the bridge looks for one.
@@ -93,7 +99,8 @@ impl Default for BridgeConfig {
 }
 
 impl PillarConfig {
-    /// Equal on masters that render alike.
+    /// Returns a digest of the settings that affect rendering. Masters with the same digest render
+    /// pillars the same way.
     pub fn digest(&self) -> String {
         let mut settings = serde_json::to_value(self).unwrap_or_default();
         settings.sort_all_objects();
@@ -105,14 +112,14 @@ impl PillarConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Map")]
 pub struct External {
-    /// Its key.
+    /// The name of the source's module, such as `cmd_json`.
     pub name: String,
-    /// Where the data comes from.
+    /// The kind of source, with its arguments.
     pub source: Source,
 }
 
-/// Returns the keys of the pillar from which `sources` make their paths; of a nested key, the
-/// innermost name.
+/// Returns the pillar keys that the Vault paths in `sources` refer to with `{pillar[key]}`. For a
+/// nested key, only the innermost name is returned.
 pub fn path_keys(sources: &[External]) -> Vec<String> {
     let mut keys = Vec::new();
     for External { source, .. } in sources {
@@ -125,21 +132,22 @@ pub fn path_keys(sources: &[External]) -> Vec<String> {
     keys
 }
 
-/// Returns the names that stand in brackets in `pattern`.
+/// Returns the names of the placeholders in `pattern`, each of which is enclosed by `open` and
+/// `close`.
 pub fn names_in(pattern: &str, [open, close]: [char; 2]) -> impl Iterator<Item = &str> {
     pattern.split(open).skip(1).filter_map(move |rest| Some(rest.split_once(close)?.0))
 }
 
-/// Where external pillar comes from.
+/// The kind of an `ext_pillar` source, with its arguments.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub enum Source {
-    /// A line for the shell.
+    /// A shell command that prints JSON or YAML.
     Command(String),
-    /// A URL that answers with JSON or YAML.
+    /// A URL that returns JSON or YAML.
     Http(Http),
     /// A secret in Vault or OpenBao.
     Vault(VaultPath),
-    /// The arguments of a module that is not built in.
+    /// A module of stock Salt that is not built in, with its arguments.
     Module(Value),
 }
 
@@ -149,7 +157,7 @@ pub enum Source {
 pub struct Http {
     /// The URL to fetch.
     pub url: String,
-    /// Whether `<grain>` in the URL stands for that grain.
+    /// Whether each `<name>` in the URL is replaced by the minion's grain of that name.
     #[serde(default)]
     pub with_grains: bool,
     /// Additional request headers.
@@ -172,7 +180,7 @@ pub struct VaultPath {
     pub nesting_key: Option<String>,
 }
 
-/// A server of Vault or OpenBao.
+/// The connection settings for a Vault or OpenBao server.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Vault {
@@ -182,7 +190,7 @@ pub struct Vault {
     pub token_secret: String,
     /// The Vault namespace, if the server uses namespaces.
     pub namespace: Option<String>,
-    /// A file with the CA of the server, if the system does not know it.
+    /// A file with the server's CA certificate, if the system does not trust that CA.
     pub verify: Option<String>,
 }
 

@@ -1,4 +1,5 @@
-//! What an operator reads when the configuration is wrong, and what wins when it is right.
+//! Tests of the error messages for an invalid configuration, and of the defaults and precedence in
+//! a valid one.
 
 use super::{BackupPlan, Config, ConfigError, Flags, LogFormat, MasterKeys, Timing};
 use saltern_config_loader::{KeySet, parse_file};
@@ -7,11 +8,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// Builds a configuration from the text of `master.yaml`, on a host named `M1.Example.org`.
 fn load(yaml: &str) -> Result<Config, ConfigError> {
     let keys = parse_file(Path::new("/etc/saltern/master.yaml"), yaml)?;
     Config::from_keys(keys, "M1.Example.org")
 }
 
+/// Asserts that `yaml` is refused with exit code 78 and a one-line message, and returns that
+/// message.
 fn refused(yaml: &str) -> String {
     let error = load(yaml).expect_err(yaml);
     assert_eq!(error.exit_code(), 78, "{yaml}");
@@ -49,7 +53,9 @@ fn salts_keys_mean_what_they_mean_there() {
                 heartbeat_ms: 400\n\
                 connections_per_address_max: 5000\n\
                 minions_max: 9000\n";
+
     let config = load(yaml).expect("good");
+
     assert_eq!(config.endpoints().fanout.to_string(), "127.0.0.1:5505");
     assert_eq!((config.seeds.keep_jobs_seconds, config.seeds.auto_accept), (60, true));
     assert_eq!(
@@ -81,13 +87,13 @@ fn a_directory_makes_a_plan_of_backups_and_nothing_else_does() {
     let yaml = "id: m1\nbackup_dir: /b\nbackup_every_seconds: 60\nbackup_keep: 3\n";
     assert_eq!(load(yaml).expect("good").backup, plan("/b", 60, 3));
 
-    for (yaml, words) in [
+    for (yaml, expected) in [
         ("id: m1\nbackup_keep: 3\n", "without `backup_dir`"),
         ("id: m1\nbackup_dir: /b\nbackup_keep: 0\n", "at least 1"),
         ("id: m1\nbackup_dir: /b\nbackup_every_seconds: 0\n", "at least 1"),
     ] {
         let text = refused(yaml);
-        assert!(text.contains(words), "{text}");
+        assert!(text.contains(expected), "{text}");
     }
 }
 
@@ -107,7 +113,7 @@ fn other_masters_may_be_told_another_way() {
 
 #[test]
 fn errors_name_file_line_and_remedy_in_one_line() {
-    for (yaml, line, words) in [
+    for (yaml, line, expected) in [
         ("id: m1\npublsh_port: 4505\n", 2, "did you mean `publish_port`?"),
         ("id: m1\n\nwhatever: 1\n", 3, "unknown key `whatever`; the valid keys are id, region"),
         ("interface: localhost\n", 1, "\"localhost\" is not an IP address to listen on"),
@@ -122,31 +128,32 @@ fn errors_name_file_line_and_remedy_in_one_line() {
     ] {
         let text = refused(yaml);
         assert!(text.starts_with("/etc/saltern/master.yaml:"), "{text}");
-        assert!(text.contains(&format!("master.yaml:{line}: ")) || words.is_empty(), "{text}");
-        assert!(text.contains(words), "{text}");
+        assert!(text.contains(&format!("master.yaml:{line}: ")) || expected.is_empty(), "{text}");
+        assert!(text.contains(expected), "{text}");
     }
 }
 
 #[test]
 fn contradictions_are_refused() {
-    for (yaml, words) in [
+    for (yaml, expected) in [
         ("publish_port: 4506\n", "publish_port and ret_port are both 4506"),
         ("advertise: '::'\n", "others cannot reach the host ::"),
         ("mesh_advertise: '[::]:4510'\n", "set `mesh_advertise` to a real address"),
         ("heartbeat_ms: 500\n", "an election takes at least two heartbeats"),
     ] {
         let text = refused(yaml);
-        assert!(text.starts_with("configuration: ") && text.contains(words), "{text}");
+        assert!(text.starts_with("configuration: ") && text.contains(expected), "{text}");
     }
 
-    let named = |host: &str, yaml: &str| {
+    // An unusable host name is an error wherever it would serve as a default.
+    let error_on_host = |host: &str, yaml: &str| {
         let keys = parse_file(Path::new("/etc/saltern/master.yaml"), yaml).expect("read");
         Config::from_keys(keys, host).expect_err(host).to_string()
     };
-    let text = named("a host", "# nothing\n");
+    let text = error_on_host("a host", "# nothing\n");
     assert!(text.contains("the host name makes no id: ") && text.contains("set `id`"), "{text}");
 
-    let text = named("a host", "id: m1\n");
+    let text = error_on_host("a host", "id: m1\n");
     assert!(text.contains("no host to advertise: ") && text.contains("set `advertise`"), "{text}");
 }
 
@@ -154,6 +161,8 @@ fn contradictions_are_refused() {
 fn flags_win_over_environment_over_drop_ins_over_the_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let config = dir.path().join("master.yaml");
+
+    // Set overlapping keys in the main file, two drop-ins, the environment and the flags.
     fs::write(&config, "id: file\nregion: file\nzone: file\npublish_port: 1001\n")
         .expect("written");
     fs::create_dir(dir.path().join("master.d")).expect("made");
@@ -161,6 +170,7 @@ fn flags_win_over_environment_over_drop_ins_over_the_file() {
     fs::write(dir.path().join("master.d/10-a.yaml"), "id: a\nregion: a\nzone: a\n")
         .expect("written");
     fs::write(dir.path().join("master.d/README"), "not: yaml: at all").expect("written");
+
     let environment =
         [("SALTERN_MASTER_ID", "env"), ("SALTERN_MASTER_RET_PORT", "1002"), ("PATH", "/bin")];
     let environment = environment.map(|(name, text)| (name.to_owned(), text.to_owned()));
@@ -173,6 +183,7 @@ fn flags_win_over_environment_over_drop_ins_over_the_file() {
     };
 
     let config = Config::load(&flags, environment, "host").expect("good");
+
     assert_eq!(
         (config.id.as_str(), config.region.as_str(), config.zone.as_str()),
         ("flag", "b", "a")
@@ -182,34 +193,39 @@ fn flags_win_over_environment_over_drop_ins_over_the_file() {
 
 #[test]
 fn every_place_is_named_when_it_is_wrong() {
+    // A missing file.
     let absent = Flags { config: Some("/nowhere/master.yaml".into()), ..Flags::default() };
     let error = Config::load(&absent, [], "host").expect_err("no such file");
     assert!(error.to_string().starts_with("/nowhere/master.yaml: "), "{error}");
     assert_eq!(error.exit_code(), 78);
 
+    // An unknown environment variable, then one with an invalid value.
     let dir = tempfile::tempdir().expect("a directory");
     let config = dir.path().join("master.yaml");
     fs::write(&config, "").expect("written");
-    let here = Flags { config: Some(config), ..Flags::default() };
-    let variable =
-        |name: &str, text: &str| Config::load(&here, [(name.into(), text.into())], "host");
-    let error = variable("SALTERN_MASTER_PUBLSH_PORT", "1").expect_err("unknown").to_string();
+    let empty_file = Flags { config: Some(config), ..Flags::default() };
+    let load_with_variable =
+        |name: &str, text: &str| Config::load(&empty_file, [(name.into(), text.into())], "host");
+    let error =
+        load_with_variable("SALTERN_MASTER_PUBLSH_PORT", "1").expect_err("unknown").to_string();
     assert!(
         error.contains("environment variable SALTERN_MASTER_PUBLSH_PORT")
             && error.contains("publish_port"),
         "{error}"
     );
 
-    let error = variable("SALTERN_MASTER_PUBLISH_PORT", "many").expect_err("no number");
+    let error = load_with_variable("SALTERN_MASTER_PUBLISH_PORT", "many").expect_err("no number");
     assert!(error.to_string().contains("many"), "{error}");
     assert_eq!(error.exit_code(), 78);
 
-    let flags = Flags { mesh_port: Some("99999".into()), ..here.clone() };
+    // An invalid flag is a usage error.
+    let flags = Flags { mesh_port: Some("99999".into()), ..empty_file.clone() };
     let error = Config::load(&flags, [], "host").expect_err("no port");
     assert_eq!(error.to_string(), "--mesh-port: 99999 is not a port: use 1 to 65535");
     assert_eq!(error.exit_code(), 64);
 
-    let flags = Flags { id: Some("7".into()), ..here };
+    // A flag of only digits is still valid as a name.
+    let flags = Flags { id: Some("7".into()), ..empty_file };
     assert_eq!(Config::load(&flags, [], "host").expect("digits are a name").id, "7");
 }
 

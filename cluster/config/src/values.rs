@@ -1,12 +1,12 @@
-//! Values of the configuration that are checked when they are read, so that an error knows its
-//! line.
+//! Types of configuration values. They are validated during deserialization, so that an error can
+//! name its line in the file.
 
 use saltern_wire::io::Address;
 use saltern_wire::limits::NAME_BYTES_MAX;
 use serde::{Deserialize, Deserializer};
 use std::net::IpAddr;
 
-/// Declares a text that is parsed while it is deserialised.
+/// Declares a newtype that is deserialized from a string through its `parse` method.
 macro_rules! parsed {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
         $(#[$doc])*
@@ -37,12 +37,14 @@ parsed! {
 }
 
 parsed! {
-    /// A host name or IP address, with a port or without.
+    /// A host name or IP address with an optional port.
     HostAndPort((String, Option<u16>))
 }
 
 impl HostAndPort {
-    /// Checks `text`.
+    /// Parses `HOST` or `HOST:PORT`.
+    ///
+    /// Fails with a message for the operator if the host is invalid or the port is 0.
     pub fn parse(text: &str) -> Result<Self, String> {
         if let Ok(Host(host)) = Host::parse(text) {
             return Ok(Self((host, None)));
@@ -57,7 +59,10 @@ impl HostAndPort {
 }
 
 impl Name {
-    /// Checks `text`.
+    /// Parses the name of a master, region or zone.
+    ///
+    /// Fails with a message for the operator if `text` is empty, too long, or has other characters
+    /// than `a-z 0-9 . _ -`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-');
         if (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(allowed) {
@@ -73,7 +78,9 @@ impl Name {
 }
 
 impl Interface {
-    /// Checks `text`.
+    /// Parses the address to listen on.
+    ///
+    /// Fails with a message for the operator if `text` is not an IP address.
     pub fn parse(text: &str) -> Result<Self, String> {
         let shown: String = text.chars().take(80).collect();
         let wrong = |_| {
@@ -87,7 +94,9 @@ impl Interface {
 }
 
 impl Host {
-    /// Checks `text`.
+    /// Parses a host name or IP address.
+    ///
+    /// Fails with a message for the operator if `text` is neither, or includes a port.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.parse::<IpAddr>().is_ok() {
             return Ok(Self(text.into()));
@@ -103,7 +112,8 @@ impl Host {
     }
 }
 
-/// A TCP port. Zero is refused: others are told the number, so it cannot be left to the system.
+/// A TCP port. Zero is refused, because the number is advertised to minions and other masters and
+/// so cannot be left to the operating system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Port(pub u16);
 
@@ -119,36 +129,36 @@ impl<'de> Deserialize<'de> for Port {
     }
 }
 
-/// How a line of the log is written.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogFormat {
-    /// For people.
+    /// Plain text for people.
     #[default]
     Text,
-    /// For programs: one JSON object a line.
+    /// One JSON object per line, for programs.
     Json,
 }
 
-/// What is logged, as in Salt.
+/// The least severe level that is logged, with Salt's names.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogLevel {
-    /// Faults only.
+    /// Errors only.
     Error,
-    /// And what may become one.
+    /// Errors, and conditions that may lead to errors.
     Warning,
-    /// And what an operator wants to know.
+    /// Also events that are of interest to an operator.
     #[default]
     Info,
-    /// And what a developer wants to know.
+    /// Also details that are of interest to a developer.
     Debug,
     /// Everything.
     Trace,
 }
 
 impl LogLevel {
-    /// The filter directive of `tracing` for it.
+    /// Returns the `tracing` filter directive for this level.
     pub fn directive(self) -> &'static str {
         match self {
             Self::Error => "error",

@@ -1,7 +1,9 @@
-//! Durable before visible: a revision goes to the disks of a majority, and only then into the log.
+//! Replicates a new revision to the disks of a majority before it is proposed to the log, so that
+//! it is durable before it is visible.
 //!
-//! Offers are repeated in rounds until a majority confirms within one round. Confirmations of
-//! earlier rounds do not count: their promise ends earlier, and the voters may have changed.
+//! The revision is offered to all masters in rounds, until a majority confirms it within a single
+//! round. Confirmations from earlier rounds do not count, because their promise to retain the
+//! revision expires earlier and the voters may have changed.
 
 use crate::local::{Local, OFFER_LASTS};
 use crate::peers::{self, NoReply, WORKING_AFTER};
@@ -16,41 +18,48 @@ use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{LogicalTime, MasterId};
 use std::time::Duration;
 
-/// How long a majority may take to say what is committed.
+/// The longest time to wait for a majority to confirm that this master is up to date.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
 
-/// Rounds in which no majority is even fetching, before the push is refused.
+/// The number of stalled offer rounds after which a push fails. A round is stalled if the voters
+/// that hold or are fetching the revision are not a majority.
 const STALLED_ROUNDS_MAX: u32 = 8;
 
-/// Pause after such a round.
+/// The pause after an offer round in which no majority held or was fetching the revision.
 const STALLED_PAUSE: Duration = Duration::from_millis(500);
 
-/// How long replication may take while it moves: the largest tree at 3 MB/s.
+/// The longest time that replicating a revision may take while it makes progress. This is enough
+/// for the largest allowed tree at 3 MB/s.
 const REPLICATE_WITHIN: Duration = Duration::from_secs(3600);
 
-/// Failed packs after which a master tells its trouble although it is trying again: the push must
-/// not wait for it.
+/// The number of failed downloads of a revision after which a master answers an offer with its
+/// error, even though it is still retrying. This keeps a push from waiting for that master.
 const FAILURES_MAX: u32 = 2;
 
-/// What the voters said to one offer.
+/// The voters' replies to one round of offering a revision.
 pub(crate) struct Round {
-    /// Those that hold the revision.
+    /// The voters that hold the revision.
     pub(crate) holders: Vec<MasterId>,
-    /// Until when they keep it.
+    /// The logical time until which the holders retain the revision.
     pub(crate) until: LogicalTime,
+    /// The number of voters that must hold the revision.
     needed: usize,
+    /// The number of voters that are still fetching the revision.
     fetching: usize,
-    /// Why each of the others does not hold it.
+    /// The reason why each other voter does not hold the revision, for the error message.
     causes: Vec<String>,
 }
 
-/// Returns once a majority of the voters holds `commit`, whose objects are in this master's
-/// repository.
+/// Offers `commit` to all masters until a majority of the voters holds it, and returns that last
+/// round. The commit's objects must already be in this master's repository.
+///
+/// Fails with `Busy` if the local repository is corrupt or cannot hold the commit, and with
+/// `NoQuorum` if the commit does not reach a majority.
 pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, ApiError> {
     let consensus = &local.consensus;
     local.require_sound().map_err(|cause| ApiError::new(ApiErrorCode::Busy, cause))?;
 
-    // The voters and the time that count are those of now.
+    // Catch up with the leader, so that the set of voters and the logical time are current.
     consensus.confirm(CONFIRM_WITHIN).await?;
 
     let deadline = consensus.clock().monotonic() + REPLICATE_WITHIN;
@@ -63,6 +72,9 @@ pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, 
         if round.holders.len() >= round.needed {
             return Ok(round);
         }
+
+        // The round is stalled if even the voters that are still fetching would not make a
+        // majority.
         if round.holders.len() + round.fetching < round.needed {
             stalled += 1;
             tokio::time::sleep(STALLED_PAUSE).await;
@@ -82,13 +94,15 @@ pub(crate) async fn replicate(local: &Local, commit: ObjectId) -> Result<Round, 
     }
 }
 
+/// Holds `commit` in this master's own repository, and protects it from release for the duration of
+/// an offer.
 async fn hold(local: &Local, commit: ObjectId) -> Result<(), RepositoryError> {
     local.keep(commit, local.consensus.now().plus(OFFER_LASTS)).await;
     local.with(move |repository| repository.hold(commit)).await
 }
 
-/// Offers `commit` to every master, this one and learners too, and ends as soon as a majority of
-/// the voters holds it.
+/// Offers `commit` to every master, including this one and the learners. Returns as soon as enough
+/// voters hold it, or when all masters have replied.
 async fn offer(local: &Local, commit: ObjectId) -> Round {
     let consensus = &local.consensus;
     let group = consensus.group().leader_state();
@@ -96,14 +110,16 @@ async fn offer(local: &Local, commit: ObjectId) -> Round {
     let needed = holders_needed(group.voters.len(), group.joint);
     let needed = if planted::is(Planted::AnnounceBeforeMajority) { 1 } else { needed };
 
-    let ask = |master: MasterId| async move {
+    let offer_to = |master: MasterId| async move {
         if master == consensus.id() {
             return (master, answer(local, commit, until).await.map_err(NoReply::Failed));
         }
         (master, peers::ask(local, master, FilesCall::Offer { commit, until }).await)
     };
 
-    let mut replies: FuturesUnordered<_> = consensus.mesh().listed().into_iter().map(ask).collect();
+    // Collect the replies as they arrive. Only those of voters count.
+    let mut replies: FuturesUnordered<_> =
+        consensus.mesh().listed().into_iter().map(offer_to).collect();
     let mut round = Round { holders: Vec::new(), until, needed, fetching: 0, causes: Vec::new() };
     while round.holders.len() < needed
         && let Some((master, reply)) = replies.next().await
@@ -132,19 +148,24 @@ fn holders_needed(voters: usize, is_joint: bool) -> usize {
     (majority(voters) + usize::from(is_joint)).min(voters.max(1))
 }
 
-/// Answers an offer.
+/// Handles an offer of `commit`: starts fetching it if necessary, and retains it until `until`.
+///
+/// Returns `Held` once the revision is synced to disk, or `Working` if it is still being fetched.
+/// Fails with the reason if the repository is corrupt or the revision cannot be fetched.
 pub(crate) async fn answer(
     local: &Local,
     commit: ObjectId,
     until: LogicalTime,
 ) -> Result<FilesReply, String> {
     local.require_sound()?;
+
+    // Record the offer, refresh the set of held revisions, and wake the fetch task.
     local.keep(commit, until).await;
     local.held().await.map_err(|error| error.to_string())?;
     local.wanted.notify_one();
 
     if local.arrives(commit, WORKING_AFTER).await {
-        // A ref shows before it is synced.
+        // A git ref is visible before it is synced to disk. Holding the commit again syncs it.
         local
             .with(move |repository| repository.hold(commit))
             .await

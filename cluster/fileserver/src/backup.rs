@@ -1,8 +1,8 @@
-//! Revisions in an archive: one pack of each tree, cut into rows, so that the archive's sums and
-//! seal cover it.
+//! Writes revisions into a backup archive and reads them back.
 //!
-//! The rows stand in the tables `files.pack` and `pillar.pack`, behind those of the truth. A key is
-//! the row's number.
+//! Each tree becomes one git pack, which is split into rows so that the archive's checksums and
+//! seal cover it. The rows are in the tables `files.pack` and `pillar.pack`, after the tables of
+//! the replicated state. A row's key is its sequence number.
 
 use crate::handle::Files;
 use crate::local::{Repositories, spool};
@@ -17,15 +17,18 @@ use std::time::Duration;
 use tempfile::SpooledTempFile;
 use tokio::sync::RwLockReadGuard;
 
-/// Looks that a backup takes for revisions which are on their way to this master.
+/// The maximum number of times that a backup checks again for revisions that this master is still
+/// fetching.
 const LOOKS_MAX: u32 = 100;
 
-/// Pause between two of them.
+/// The pause between two checks for revisions that are still being fetched.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Takes table, key and value of a row, and says whether to go on.
+/// A callback that receives the table, key and value of an archive row, and returns `Break` to stop
+/// the export.
 pub type RowSink<'a> = &'a mut dyn FnMut(&'static str, &[u8], &[u8]) -> ControlFlow<()>;
 
+/// Returns the name of the archive table that holds the pack of `tree`.
 fn table(tree: TreeKind) -> &'static str {
     match tree {
         TreeKind::Files => "files.pack",
@@ -33,19 +36,22 @@ fn table(tree: TreeKind) -> &'static str {
     }
 }
 
-/// The tree whose pack a table of an archive holds, if it holds one.
+/// Returns the tree whose pack is stored in the archive table `name`, or `None` for any other
+/// table.
 pub fn tree_of(name: &str) -> Option<TreeKind> {
     TreeKind::ALL.into_iter().find(|tree| table(*tree) == name)
 }
 
-/// Revisions on their way into an archive. None is released while this lives. All calls block.
+/// An export of revisions into a backup archive. No revision is released from the repositories
+/// while this value exists. All methods block.
 pub struct Export<'a> {
     files: &'a Files,
     _no_release: [RwLockReadGuard<'a, ()>; 2],
 }
 
 impl<'a> Export<'a> {
-    /// To be called before the tables are read.
+    /// Starts an export. Call this before reading the tables, so that no revision listed in them is
+    /// released meanwhile.
     pub fn begin(files: &'a Files) -> Self {
         Self {
             files,
@@ -53,15 +59,22 @@ impl<'a> Export<'a> {
         }
     }
 
-    /// Those of `usable` that go into the archive: all but the ones that no master has, and none of
-    /// a corrupt repository. Neither must cost the backup of the rest.
+    /// Returns the revisions in `usable` that go into the archive, after waiting briefly for any
+    /// that are still being fetched.
+    ///
+    /// Revisions that no master has are left out, and a corrupt repository contributes none.
+    /// Neither problem should prevent a backup of everything else.
+    ///
+    /// Fails with `Missing` if a revision does not arrive in time, or if the repository cannot be
+    /// read.
+    #[expect(clippy::disallowed_methods, reason = "a backup runs on a thread that may block")]
     pub fn select(
         &self,
         tree: TreeKind,
         usable: &BTreeSet<ObjectId>,
     ) -> Result<Vec<ObjectId>, RepositoryError> {
         let local = self.files.local(tree);
-        let mut looks = 0;
+        let mut polls = 0;
         if local.require_sound().is_err() {
             return Ok(Vec::new());
         }
@@ -73,16 +86,19 @@ impl<'a> Export<'a> {
                 .find(|commit| !local.state.borrow().lost.contains(commit))
             {
                 None => return Ok(usable.intersection(&held).copied().collect()),
-                Some(commit) if looks == LOOKS_MAX => {
+                Some(commit) if polls == LOOKS_MAX => {
                     return Err(RepositoryError::Missing(*commit));
                 }
-                Some(_) => looks += 1,
+                Some(_) => polls += 1,
             }
             std::thread::sleep(LOOK_EVERY);
         }
     }
 
-    /// Writes the pack of `commits`. `Break` if `sink` said so.
+    /// Writes a pack of `commits` to `sink` as archive rows. Returns `Break` if `sink` stopped the
+    /// export.
+    ///
+    /// Fails if the pack cannot be created or the repository turns out to be corrupt.
     pub fn rows(
         &self,
         tree: TreeKind,
@@ -97,7 +113,8 @@ impl<'a> Export<'a> {
         let mut out = BufWriter::with_capacity(SECTION_BYTES, rows);
         let repository = self.files.repository(tree);
 
-        // Git copies compressed objects unchecked: damage would show only at the restore.
+        // Verify the repository in parallel. Git copies compressed objects without checking them,
+        // so corruption would otherwise only show during a restore.
         let packed = std::thread::scope(|scope| {
             let verifying = scope.spawn(|| repository.verify());
             repository.pack(commits, &[], &mut out)?;
@@ -105,6 +122,7 @@ impl<'a> Export<'a> {
             verifying.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         });
 
+        // If the sink stopped the export, the resulting write error is not the repository's fault.
         let flow = out.get_ref().flow;
         if flow.is_continue() {
             packed.inspect_err(|error| self.files.report(tree, error))?;
@@ -114,10 +132,12 @@ impl<'a> Export<'a> {
     }
 }
 
+/// A writer that turns the bytes of a pack into numbered archive rows.
 struct Rows<'a> {
     table: &'static str,
     number: u64,
     sink: RowSink<'a>,
+    /// The sink's last result. After `Break`, all writes fail.
     flow: ControlFlow<()>,
 }
 
@@ -137,24 +157,29 @@ impl Write for Rows<'_> {
     }
 }
 
-/// Revisions on their way out of an archive into a data directory. All calls block.
+/// An import of revisions from a backup archive into a data directory. All methods block.
 pub struct Import {
     data_dir: PathBuf,
     packs: BTreeMap<TreeKind, SpooledTempFile>,
 }
 
 impl Import {
-    /// Begins in a data directory without repositories.
+    /// Starts an import into a data directory that has no repositories yet.
     pub fn begin(data_dir: &Path) -> Self {
         Self { data_dir: data_dir.into(), packs: BTreeMap::new() }
     }
 
-    /// Takes the next row of a tree's pack.
+    /// Appends the next archive row to the pack of `tree`.
+    ///
+    /// Fails if the temporary file cannot be written.
     pub fn row(&mut self, tree: TreeKind, value: &[u8]) -> io::Result<()> {
         self.packs.entry(tree).or_insert_with(|| spool(&self.data_dir)).write_all(value)
     }
 
-    /// Holds each revision that is `usable` and in the archive.
+    /// Unpacks the packs, and holds each revision that is in the archive and that `usable` returns
+    /// for its tree.
+    ///
+    /// Fails if a pack is invalid, a revision is incomplete, or a repository cannot be written.
     pub fn finish(
         self,
         usable: impl Fn(TreeKind) -> BTreeSet<ObjectId>,

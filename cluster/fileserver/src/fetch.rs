@@ -1,8 +1,9 @@
-//! Brings what is usable or offered onto this master's disk, from any master that holds it.
+//! Downloads usable and offered revisions that this master is missing, from any master that holds
+//! them.
 //!
-//! One task a tree does that for a push, for a master that was away, for one that joins, and for
-//! one that lost its repository. It compares what is held with what is wanted, so a missed hint
-//! costs time and nothing else.
+//! There is one task for each tree. The same task handles a new push, a master that was offline, a
+//! master that joins, and a master that lost its repository. It always compares the held revisions
+//! with the wanted ones, so a missed notification only causes a delay.
 
 use crate::local::{Local, spool};
 use crate::peers::{self, NoReply};
@@ -19,63 +20,80 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::SpooledTempFile;
 
-/// The first pause after an attempt that failed; it doubles.
+/// The pause after the first failed attempt to fetch. It doubles with each further failure.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 
-/// The longest such pause.
+/// The longest pause between two attempts to fetch.
 const RETRY_MAX: Duration = Duration::from_secs(8);
 
-/// How long a master may work on a pack before another one is asked: its disk may hang.
+/// The longest time that another master may work on a pack without sending any data. After that a
+/// different master is tried, because the first one's disk may be hanging.
 const PACK_WITHIN: Duration = Duration::from_secs(900);
 
-/// Missing revisions that a message names.
+/// The maximum number of missing revisions that an error message lists.
 const NAMED_MAX: usize = 3;
 
-/// Runs for as long as the master does.
+/// Fetches missing revisions of one tree whenever the task is woken, and retries failures with
+/// exponential backoff. Never returns.
 pub(crate) async fn run(local: Arc<Local>) {
     let mut fetcher =
         Fetcher { local: Arc::clone(&local), interrupted: None, failed: BTreeSet::new() };
     let mut pause = RETRY_MIN;
     loop {
-        let trouble = fetcher.catch_up().await.err();
-        if trouble.is_some() && trouble != local.state.borrow().trouble {
-            tracing::warn!(tree = %local.tree, cause = trouble.as_deref(), "this master lacks revisions; trying again");
+        let error = fetcher.catch_up().await.err();
+        if error.is_some() && error != local.state.borrow().trouble {
+            tracing::warn!(
+                tree = %local.tree,
+                cause = error.as_deref(),
+                "this master lacks revisions; trying again"
+            );
         }
 
-        local.state.send_modify(|state| (state.fetching, state.trouble) = (false, trouble.clone()));
-        if trouble.is_none() {
+        local.state.send_modify(|state| {
+            state.fetching = false;
+            state.trouble = error.clone();
+        });
+
+        if error.is_none() {
             pause = RETRY_MIN;
             local.wanted.notified().await;
         } else {
-            // Woken or not, it is time for the next attempt.
+            // Retry after the pause, or earlier if the task is woken.
             let _ = tokio::time::timeout(pause, local.wanted.notified()).await;
             pause = (pause * 2).min(RETRY_MAX);
         }
     }
 }
 
+/// The state that the fetch task of one tree retains between attempts.
 struct Fetcher {
     local: Arc<Local>,
-    /// A download whose link broke.
+    /// A download whose connection broke and that can be resumed.
     interrupted: Option<Download>,
-    /// Masters whose last pack did not arrive: the others are asked first.
+    /// The masters from which the last download failed. Other masters are preferred.
     failed: BTreeSet<MasterId>,
 }
 
+/// A download of one git pack from another master.
 struct Download {
     from: MasterId,
+    /// The random id that identifies this pack at the sending master.
     transfer: u64,
+    /// The revisions to download.
     want: Vec<ObjectId>,
+    /// The revisions that this master already holds, whose objects the pack can omit.
     have: Vec<ObjectId>,
     file: SpooledTempFile,
     received_bytes: u64,
 }
 
 impl Fetcher {
-    /// Fetches until nothing is missing.
+    /// Downloads packs until this master holds every wanted revision. Fails with a message for
+    /// operators as soon as one attempt fails.
     async fn catch_up(&mut self) -> Result<(), String> {
         let local = Arc::clone(&self.local);
         loop {
+            // Determine the missing revisions, and drop the records of all others.
             local.require_sound()?;
             let held = local.held().await.map_err(|error| error.to_string())?;
             let missing = &self.wanted() - &held;
@@ -89,6 +107,7 @@ impl Fetcher {
                 return Ok(());
             }
 
+            // Prefer resuming an interrupted download to starting a new one.
             let download = match self.resume().await {
                 Some(download) => download,
                 None => self.begin(missing, held).await?,
@@ -99,6 +118,8 @@ impl Fetcher {
 
             if let Err(cause) = self.finish(download).await {
                 self.failed.insert(from);
+
+                // A failure only counts against the revisions if the download cannot be resumed.
                 if self.interrupted.as_ref().is_none_or(|download| download.from != from) {
                     local.state.send_modify(|state| {
                         for commit in want {
@@ -117,14 +138,16 @@ impl Fetcher {
         }
     }
 
+    /// Returns the revisions that this master should hold: the usable ones, and those with an
+    /// unexpired offer.
     fn wanted(&self) -> BTreeSet<ObjectId> {
         let offered = self.local.state.borrow().offered.clone();
         let offered = offered.into_iter().filter(|(_, until)| self.local.consensus.now() <= *until);
         offered.map(|(commit, _)| commit).chain(self.local.usable()).collect()
     }
 
-    /// The offered and current ones among `revisions`, or else all: a large old revision must not
-    /// hold them up.
+    /// Returns the offered and current revisions among `revisions`, or all of `revisions` if there
+    /// are none. This keeps a large old revision from delaying the urgent ones.
     fn most_urgent(&self, revisions: BTreeSet<ObjectId>) -> Vec<ObjectId> {
         let mut urgent = self.local.current();
         urgent.extend(self.local.state.borrow().offered.keys().copied());
@@ -132,7 +155,7 @@ impl Fetcher {
         Vec::from_iter(if urgent.is_empty() { revisions } else { urgent })
     }
 
-    /// The interrupted download, if its master answers again.
+    /// Takes the interrupted download, if there is one and its source master responds again.
     async fn resume(&mut self) -> Option<Download> {
         let (from, offset) =
             self.interrupted.as_ref().map(|download| (download.from, download.received_bytes))?;
@@ -141,20 +164,26 @@ impl Fetcher {
         self.interrupted.take()
     }
 
-    /// A download from the first master that says that it holds some of `missing`.
+    /// Chooses a master that holds some of `missing` and prepares a download from it. `held` is the
+    /// set of revisions that this master already holds.
+    ///
+    /// Fails if no responding master has any of them. The revisions are then marked as lost,
+    /// provided that this master is in contact with a quorum.
     async fn begin(
         &mut self,
         missing: BTreeSet<ObjectId>,
         held: BTreeSet<ObjectId>,
     ) -> Result<Download, String> {
         let local = &*self.local;
-        let mut answers: FuturesUnordered<_> = peers::others(&local.consensus)
+        let mut inventories: FuturesUnordered<_> = peers::others(&local.consensus)
             .into_iter()
             .map(|master| peers::inventory(local, master))
             .collect();
 
+        // Take the first holder that responds. A holder that failed last time is only used if there
+        // is no other.
         let mut source = None;
-        while let Some(answer) = answers.next().await {
+        while let Some(answer) = inventories.next().await {
             let Some((master, inventory)) =
                 answer.filter(|(_, found)| !found.held.is_disjoint(&missing))
             else {
@@ -168,9 +197,10 @@ impl Fetcher {
         }
 
         let Some((from, want)) = source else {
-            let some: Vec<String> = missing.iter().take(NAMED_MAX).map(ObjectId::short).collect();
+            let examples: Vec<String> =
+                missing.iter().take(NAMED_MAX).map(ObjectId::short).collect();
             let cause =
-                format!("no master that answers has {} of {}", some.join(" or "), local.tree);
+                format!("no master that answers has {} of {}", examples.join(" or "), local.tree);
             if local.consensus.quorum().fresh {
                 local.state.send_modify(|state| state.lost = missing);
             }
@@ -179,7 +209,8 @@ impl Fetcher {
 
         local.state.send_modify(|state| state.lost.clear());
         if self.failed.contains(&from) {
-            // Every holder has failed once: the next attempt goes to another one than this.
+            // Every holder has failed once. Reset the list, so that if this master fails again, the
+            // next attempt goes to a different one.
             self.failed.clear();
         }
 
@@ -188,14 +219,15 @@ impl Fetcher {
         Ok(Download { from, transfer, want, have, file: spool(&local.data_dir), received_bytes: 0 })
     }
 
-    /// Receives the rest of a pack, and holds its revisions.
+    /// Receives the rest of a pack, then unpacks it and holds its revisions. If the connection
+    /// breaks after some data has arrived, saves the download for resuming.
     async fn finish(&mut self, mut download: Download) -> Result<(), String> {
         let local = &*self.local;
-        let mut heard = local.consensus.clock().monotonic();
+        let mut last_progress = local.consensus.clock().monotonic();
         loop {
             let (size, data) = match peers::ask(local, download.from, download.next_call()).await {
                 Ok(FilesReply::Working)
-                    if local.consensus.clock().monotonic() < heard + PACK_WITHIN =>
+                    if local.consensus.clock().monotonic() < last_progress + PACK_WITHIN =>
                 {
                     continue;
                 }
@@ -205,15 +237,15 @@ impl Fetcher {
                 }
                 Err(NoReply::Failed(cause)) => return Err(cause),
                 Ok(_) | Err(NoReply::Silent) => {
-                    self.interrupted =
-                        Some(download).filter(|download| download.received_bytes > 0);
+                    self.interrupted = (download.received_bytes > 0).then_some(download);
                     return Err("it does not answer".into());
                 }
             };
 
-            heard = local.consensus.clock().monotonic();
+            last_progress = local.consensus.clock().monotonic();
 
-            // The rest of the pack, and all of it again in the repository.
+            // The disk needs space for the rest of the pack, and for a second copy in the
+            // repository.
             let needed = size.saturating_mul(2).saturating_sub(download.received_bytes);
             if needed > local.room_bytes() {
                 return Err(format!(
@@ -235,6 +267,8 @@ impl Fetcher {
 }
 
 impl Download {
+    /// Returns the request for the next part. The first request also tells the source which pack to
+    /// create.
     fn next_call(&self) -> FilesCall {
         match self.received_bytes {
             0 => FilesCall::Pack {
@@ -252,6 +286,7 @@ impl Download {
         Ok(self)
     }
 
+    /// Unpacks the complete download into the repository and holds the requested revisions.
     async fn store(self, local: &Local) -> Result<(), RepositoryError> {
         let Self { from, want, mut file, received_bytes, .. } = self;
         let revisions = want.len();
@@ -262,7 +297,14 @@ impl Download {
             want.into_iter().try_for_each(|commit| repository.hold(commit))
         });
         stored.await?;
-        tracing::info!(tree = %local.tree, %from, revisions, bytes = received_bytes, "fetched revisions");
+
+        tracing::info!(
+            tree = %local.tree,
+            %from,
+            revisions,
+            bytes = received_bytes,
+            "fetched revisions"
+        );
         Ok(())
     }
 }

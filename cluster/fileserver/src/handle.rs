@@ -1,4 +1,4 @@
-//! The handle through which the rest of a master uses files and pillar trees.
+//! The handle through which the rest of a master uses the file tree and the pillar tree.
 
 use crate::local::{Figures, Local, Repositories};
 use crate::packs::Packs;
@@ -22,16 +22,17 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long a reader waits for a revision that is on its way, before it is sent to another master.
+/// The longest time that a reader waits for a revision that is still being fetched, before it is
+/// told to try another master.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(2);
 
-/// Why this master does not serve a revision.
+/// The reason why this master cannot serve a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
-    /// No master serves it.
+    /// The revision is not usable according to the log, so no master serves it.
     #[error("{0} is not a usable revision: `saltern files log` lists those that are")]
     Unusable(ObjectId),
-    /// Another master may.
+    /// This master does not have the revision yet, but another master may.
     #[error("this master does not have the revision {0} yet: try again, or ask another master")]
     Lacking(ObjectId),
 }
@@ -46,17 +47,18 @@ impl From<Unavailable> for ApiError {
     }
 }
 
-/// This master's copy of every usable revision. Cloning is cheap.
+/// A handle to this master's copies of all usable file and pillar revisions. Cloning is cheap.
 #[derive(Clone)]
 pub struct Files {
     consensus: Consensus,
-    /// In the order of [`TreeKind::ALL`].
+    /// The repositories of the two trees, in the order of [`TreeKind::ALL`].
     trees: [Arc<Local>; 2],
     packs: Arc<Packs>,
 }
 
 impl Files {
-    /// Starts the tasks that keep `repositories` at what the truth says.
+    /// Starts the background tasks that keep `repositories` in sync with the revisions listed in
+    /// the replicated state. The tasks run until `stop` is cancelled.
     pub fn start(
         consensus: &Consensus,
         repositories: &Repositories,
@@ -75,6 +77,7 @@ impl Files {
 
         let packs = Arc::new(Packs::new(tasks.clone(), stop.clone()));
         let files = Self { consensus: consensus.clone(), trees: TreeKind::ALL.map(local), packs };
+
         tasks.spawn(stop.clone().run_until_cancelled_owned(files.clone().follow()));
         for local in &files.trees {
             tasks.spawn(stop.clone().run_until_cancelled_owned(fetch::run(Arc::clone(local))));
@@ -84,20 +87,19 @@ impl Files {
         files
     }
 
-    /// Keeps garbage from being collected. To be held from the first object that is written until
-    /// [`Files::advance`] returns.
+    /// Returns a guard that blocks garbage collection in the repository of `tree`. Hold it from
+    /// before the first object is written until [`Files::advance`] returns.
     pub async fn writing(&self, tree: TreeKind) -> OwnedRwLockReadGuard<()> {
         self.local(tree).in_use.notify_one();
         Arc::clone(&self.local(tree).collecting).read_owned().await
     }
 
-    /// Makes a revision current whose objects were written to this master's repository. Gives the
-    /// log entry that did.
+    /// Replicates a revision to a majority and makes it the current revision of its environment.
+    /// Its objects must already be in this master's repository. Returns the index of the log entry.
     ///
-    /// # Errors
-    ///
-    /// `Conflict` if another revision came first, `NoQuorum` if no majority took it. Only after
-    /// `Unknown` may it be current.
+    /// Fails with `Conflict` if another revision became current first, and with `NoQuorum` if no
+    /// majority stored it. After `Unknown` the revision may or may not be current. After any other
+    /// error it is not.
     pub async fn advance(
         &self,
         actor: Option<Actor>,
@@ -113,7 +115,10 @@ impl Files {
         .await
     }
 
-    /// Removes an environment whose current revision has the version `previous`.
+    /// Removes an environment whose current revision has the version `previous`. Returns the index
+    /// of the log entry.
+    ///
+    /// Fails if the environment is no longer at that version or the command cannot be committed.
     pub async fn remove(
         &self,
         actor: Option<Actor>,
@@ -125,11 +130,14 @@ impl Files {
         self.propose(actor, FilesCommand::Remove { tree, environment, previous }, request).await
     }
 
-    /// Makes sure that `commit` is usable and whole on this disk. Waits a moment for one that is on
-    /// its way.
+    /// Checks that `commit` is a usable revision and that this master holds all of it. Waits
+    /// briefly if it is still being fetched.
+    ///
+    /// Fails with `Unusable` if the log does not list the revision, and with `Missing` if this
+    /// master does not have it or cannot confirm that its log is current.
     pub async fn require(&self, tree: TreeKind, commit: ObjectId) -> Result<(), Unavailable> {
         if !self.consensus.tables().is_usable(tree, commit) {
-            // The asker may have it from a master that is ahead of this one.
+            // The caller may have the commit id from a master that is further ahead in the log.
             self.consensus
                 .confirm(ARRIVES_WITHIN)
                 .await
@@ -146,7 +154,10 @@ impl Files {
         }
     }
 
-    /// Runs `work` on a repository where it may block, and [reports](Self::report) its error.
+    /// Runs `work` on the repository of `tree`, on a thread that may block.
+    ///
+    /// Fails if `work` fails. The error is also [reported](Self::report), which may start a
+    /// verification.
     pub async fn with<T: Send + 'static>(
         &self,
         tree: TreeKind,
@@ -155,88 +166,98 @@ impl Files {
         self.local(tree).with(work).await
     }
 
-    /// A repository, for a caller that may block.
+    /// Returns the repository of `tree`. Its methods block, so do not call them from async code.
     pub fn repository(&self, tree: TreeKind) -> &Arc<dyn Repository> {
         &self.local(tree).repository
     }
 
-    /// The cache of parsed master lists that the long-lived views of a repository share.
+    /// Returns the cache of parsed directories that the long-lived views of a repository share.
     pub fn tree_cache(&self, tree: TreeKind) -> Arc<TreeCache> {
         Arc::clone(&self.local(tree).tree_cache)
     }
 
-    /// How often the garbage of a repository was collected since this master started.
+    /// Returns the number of garbage collections in the repository of `tree` since this master
+    /// started.
     pub fn collections(&self, tree: TreeKind) -> u64 {
         self.local(tree).state.borrow().collections
     }
 
-    /// Has garbage collected as soon as the pause after the last collection is over.
+    /// Requests a garbage collection, which runs as soon as the pause after the previous one is
+    /// over.
     pub fn request_collection(&self, tree: TreeKind) {
         self.local(tree).state.send_modify(|state| state.wants_collection = true);
     }
 
-    /// Has a repository verified after `error`, and fetched anew if it is corrupt.
+    /// Reports an error from the repository of `tree`. Unless the error was caused by bad input,
+    /// the repository is verified, and fetched again if it is corrupt.
     pub fn report(&self, tree: TreeKind, error: &RepositoryError) {
         self.local(tree).report(error);
     }
 
-    /// Replaces what surveys say of the sources under `key` in this master's configuration, and
-    /// logs what is new.
+    /// Sets the problems of the file sources configured under `key`, and logs those that are new.
+    /// The problems appear in the cluster's status.
     pub fn set_problems(&self, tree: TreeKind, key: &str, problems: Vec<String>) {
         let state = &self.local(tree).state;
         let known = state.borrow().problems.get(key).cloned().unwrap_or_default();
         if problems != known {
-            problems
-                .iter()
-                .filter(|problem| !known.contains(problem))
-                .for_each(|problem| tracing::warn!("{problem}"));
-            state.send_modify(|state| _ = state.problems.insert(key.into(), problems));
+            for problem in problems.iter().filter(|problem| !known.contains(problem)) {
+                tracing::warn!("{problem}");
+            }
+            state.send_modify(|state| {
+                state.problems.insert(key.into(), problems);
+            });
         }
     }
 
-    /// Notes a digest of the remotes in this master's configuration.
+    /// Records a digest of the git remotes in this master's configuration, so that masters can
+    /// compare theirs.
     pub fn set_remotes(&self, tree: TreeKind, digest: Option<ObjectId>) {
         self.local(tree).state.send_modify(|state| state.remotes = digest);
     }
 
-    /// Whether every master answers, and has the same digest.
+    /// Returns whether every master responds and has the same git remotes configured for `tree` as
+    /// this master.
     pub async fn have_same_remotes(&self, tree: TreeKind) -> bool {
         let local = self.local(tree);
         let own = local.state.borrow().remotes;
 
-        let asked = self
+        let requests = self
             .consensus
             .mesh()
             .listed()
             .into_iter()
             .map(|master| crate::peers::inventory(local, master));
-        let answers = futures::future::join_all(asked).await;
-        answers
+        let responses = futures::future::join_all(requests).await;
+        responses
             .into_iter()
-            .all(|answer| answer.is_some_and(|(_, inventory)| inventory.remotes == own))
+            .all(|response| response.is_some_and(|(_, inventory)| inventory.remotes == own))
     }
 
-    /// The truth that it follows.
+    /// Returns the handle to the replicated state that lists the revisions.
     pub fn consensus(&self) -> &Consensus {
         &self.consensus
     }
 
-    /// Asks the masters that answer probes what they hold.
+    /// Queries all reachable masters for the revisions that they hold.
     pub async fn survey(&self) -> Survey {
         self.survey_of(&self.consensus.reachable()).await
     }
 
-    /// Asks `masters` what they hold.
+    /// Queries `masters` for the revisions that they hold.
     pub async fn survey_of(&self, masters: &BTreeSet<MasterId>) -> Survey {
         Survey::take(&self.trees, masters).await
     }
 
-    /// Figures of one repository.
+    /// Returns the statistics of the repository of `tree`, for the metrics.
     pub fn figures(&self, tree: TreeKind) -> Figures {
         self.local(tree).figures()
     }
 
-    /// Answers another master.
+    /// Handles a request from the master `from`: for this master's inventory, to store an offered
+    /// revision, or for a part of a pack.
+    ///
+    /// Fails with a message for the other master if the offered revision cannot be stored or the
+    /// pack cannot be read.
     pub async fn answer(
         &self,
         from: MasterId,
@@ -256,6 +277,7 @@ impl Files {
         }
     }
 
+    /// Returns this master's repository and bookkeeping for `tree`.
     pub(crate) fn local(&self, tree: TreeKind) -> &Arc<Local> {
         let [files, pillar] = &self.trees;
         match tree {
@@ -264,6 +286,7 @@ impl Files {
         }
     }
 
+    /// Proposes `command`, waits until it is applied, and returns the index of its log entry.
     async fn propose(
         &self,
         actor: Option<Actor>,
@@ -277,7 +300,8 @@ impl Files {
         Ok(committed.revision)
     }
 
-    /// Wakes the tasks that fetch whenever other revisions may be usable.
+    /// Wakes the fetch tasks whenever an applied log entry or snapshot may have changed the set of
+    /// usable revisions.
     async fn follow(self) {
         let concerns = |effect: &Effect| matches!(effect, Effect::Files { .. } | Effect::Replaced);
         let mut entries = self.consensus.group().machine().filtered_effects(concerns, 1);
@@ -309,7 +333,7 @@ mod tests {
         }
     }
 
-    /// Asks the master a question as another master would.
+    /// Sends `call` to the test cluster's master as if it came from another master.
     async fn ask(cluster: &TestCluster, call: FilesCall) -> Result<FilesReply, String> {
         cluster.files.answer(PEER, FilesRequest { tree: TREE, call }).await
     }

@@ -1,18 +1,27 @@
-//! The same revisions of files and pillar on every master.
+//! Keeps the same revisions of the file tree and the pillar tree on every master.
+//!
+//! A revision is a git commit. Its content is in a git repository on each master, and the Raft log
+//! only records commit ids. A revision is *usable* if the log lists it as one of the last revisions
+//! of an environment, or if an open job refers to it. A master *holds* a revision if all of its
+//! objects are synced to disk and protected from garbage collection.
 //!
 //! ```text
 //!   advance:  hold here ─▶ offer to the others ─▶ a majority holds it ─▶ propose ─▶ usable
-//!   fetch:    offered or usable, and not here ─▶ a master that holds it ─▶ a pack, in parts ─▶ hold
-//!   upkeep:   release what is neither ─▶ collect;  verify ─▶ corrupt: throw away, fetch anew
+//!   fetch:    offered or usable, but missing ─▶ find a holder ─▶ download a pack ─▶ hold
+//!   upkeep:   release what is neither offered nor usable ─▶ collect garbage
+//!             verify ─▶ if corrupt, discard the repository and fetch again
 //! ```
 //!
-//! **Invariants.** A revision is proposed only after a majority of the voters has synced it (P12).
-//! A master serves a revision only if it holds all of it. A master that confirmed an offer keeps
-//! the revision until apply would refuse its proposal. Without files, no timer runs and nothing is
-//! written.
+//! The crate keeps these invariants:
 //!
-//! **It refuses** to put file content into the log, and to throw away a corrupt repository that may
-//! hold the last copy of a revision.
+//! - A revision is proposed only after a majority of the voters has synced it (P12).
+//! - A master serves a revision only if it holds all of it.
+//! - A master that has confirmed an offer retains the revision until the state machine would reject
+//!   the proposal as too late.
+//! - If there are no files, no timer runs and nothing is written.
+//!
+//! File content never goes into the log. A corrupt repository is not discarded while it may contain
+//! the last copy of a revision.
 
 mod advance;
 pub mod backup;

@@ -1,4 +1,4 @@
-//! This master's repository of one tree, and what its tasks know of it.
+//! This master's repository of one tree, and the state that its background tasks share.
 
 use saltern_consensus::handle::Consensus;
 use saltern_consensus::mesh::files::Inventory;
@@ -12,40 +12,41 @@ use std::time::Duration;
 use tempfile::SpooledTempFile;
 use tokio::sync::{Mutex, Notify, RwLock, watch};
 
-/// How long an offered revision is kept, in logical time: a round of offers and a proposal, twice.
+/// The logical time for which a master retains an offered revision. This is twice what a round of
+/// offers and a proposal take.
 pub(crate) const OFFER_LASTS: Duration = Duration::from_secs(30);
 
-/// A pack up to this size stays in memory, in bytes.
+/// The size in bytes up to which a pack is buffered in memory instead of a temporary file.
 const SPOOL_MEMORY_BYTES: usize = 1024 * 1024;
 
-/// Most problems of sources in an inventory.
+/// The maximum number of problems with file sources that a master reports in its inventory.
 const PROBLEMS_MAX: usize = 20;
 
 /// The two repositories of a master.
 #[derive(Clone)]
 pub struct Repositories {
-    /// Of `salt://`.
+    /// The repository of the file tree, which is served as `salt://`.
     pub files: Arc<dyn Repository>,
-    /// Of pillar.
+    /// The repository of the pillar tree.
     pub pillar: Arc<dyn Repository>,
 }
 
 impl Repositories {
-    /// Where git's repositories lie in the data directory.
+    /// The subdirectory of the data directory that contains the git repositories.
     pub const DIR: &'static str = "repositories";
 
-    /// Those of a data directory. Nothing is created before the first write.
+    /// Opens the repositories in `data_dir`. Nothing is created on disk before the first write.
     pub fn on_disk(data_dir: &Path) -> Self {
         let open = |tree| Arc::new(GitRepository::open(Self::path(data_dir, tree)));
         Self { files: open(TreeKind::Files), pillar: open(TreeKind::Pillar) }
     }
 
-    /// The directory of one of them.
+    /// Returns the path of the git repository of `tree` in `data_dir`.
     pub fn path(data_dir: &Path, tree: TreeKind) -> PathBuf {
         data_dir.join(Self::DIR).join(format!("{tree}.git"))
     }
 
-    /// One of them.
+    /// Returns the repository of `tree`.
     pub fn of(&self, tree: TreeKind) -> &Arc<dyn Repository> {
         match tree {
             TreeKind::Files => &self.files,
@@ -54,68 +55,76 @@ impl Repositories {
     }
 }
 
-/// What `/metrics` tells of a repository.
+/// The statistics of one repository, for `/metrics`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Figures {
-    /// Usable revisions.
+    /// The number of usable revisions.
     pub usable: u64,
-    /// Those of them that are not here, but for earlier ones that no master has and no job needs;
-    /// all, while it is corrupt.
+    /// The number of usable revisions that this master does not hold. Old revisions that no master
+    /// has and no job needs are not counted. While the repository is corrupt, all usable revisions
+    /// count as missing.
     pub lacking: u64,
-    /// Bytes of packs that came from other masters.
+    /// The total bytes of packs downloaded from other masters.
     pub fetched_bytes: u64,
-    /// How often it was thrown away as corrupt.
+    /// The number of times that the repository was discarded because it was corrupt.
     pub resets: u64,
 }
 
+/// The changing state of one repository, which its tasks share through a watch channel.
 #[derive(Default)]
 pub(crate) struct State {
-    /// What was held at the last look.
+    /// The revisions that the repository held when it was last read.
     pub(crate) held: BTreeSet<ObjectId>,
-    /// Revisions that may be proposed, and until when.
+    /// The offered revisions, each with the logical time until which it may still be proposed.
     pub(crate) offered: BTreeMap<ObjectId, LogicalTime>,
-    /// Revisions that no answering master had at the last attempt.
+    /// The revisions that no responding master had at the last attempt to fetch them.
     pub(crate) lost: BTreeSet<ObjectId>,
-    /// For each missing revision, how many packs with it have failed beyond resuming.
+    /// The number of failed downloads of each missing revision, not counting those that could be
+    /// resumed.
     pub(crate) failures: BTreeMap<ObjectId, u32>,
-    /// Whether a pack is on its way in.
+    /// Whether a pack is being downloaded.
     pub(crate) fetching: bool,
-    /// Why the last attempt to fetch failed.
+    /// The error of the last attempt to fetch, or `None` if it succeeded.
     pub(crate) trouble: Option<String>,
-    /// What keeps this master from following its sources, by their key in the configuration.
+    /// The problems that keep this master from following its file sources, by configuration key.
     pub(crate) problems: BTreeMap<String, Vec<String>>,
-    /// A digest of its configured remotes.
+    /// A digest of the git remotes in this master's configuration.
     pub(crate) remotes: Option<ObjectId>,
-    /// What a verification found, until the repository is thrown away.
+    /// The description of the corruption that a verification found. It is cleared when the
+    /// repository is discarded.
     pub(crate) corrupt: Option<String>,
     pub(crate) fetched_bytes: u64,
     pub(crate) resets: u64,
-    /// How often garbage was collected since this master started.
+    /// The number of garbage collections since this master started.
     pub(crate) collections: u64,
-    /// Whether a pusher waits for the space that a collection may free.
+    /// Whether a push is waiting for the disk space that a garbage collection may free.
     pub(crate) wants_collection: bool,
 }
 
+/// This master's repository of one tree, with the state, locks and signals that its tasks share.
 pub(crate) struct Local {
     pub(crate) tree: TreeKind,
     pub(crate) consensus: Consensus,
     pub(crate) repository: Arc<dyn Repository>,
-    /// Shared by all views that outlive a request.
+    /// The cache of parsed directories, shared by all views that outlive a request.
     pub(crate) tree_cache: Arc<TreeCache>,
     pub(crate) data_dir: PathBuf,
     pub(crate) state: watch::Sender<State>,
-    /// Written while revisions are released, read by offers and backups.
+    /// The lock that is held for writing while revisions are released. Offers and backups hold it
+    /// for reading.
     pub(crate) releasing: RwLock<()>,
-    /// Written while garbage is collected, read while objects wait to be held. No writer ever
-    /// queues, so reads may nest.
+    /// The lock that is held for writing during garbage collection. It is held for reading while
+    /// new objects are not yet part of a held revision. A writer never queues for this lock, so
+    /// read locks may be nested.
     pub(crate) collecting: Arc<RwLock<()>>,
-    /// Wakes the task that fetches.
+    /// The signal that wakes the fetch task.
     pub(crate) wanted: Notify,
-    /// Wakes the task that cleans up.
+    /// The signal that wakes the upkeep task, which is idle while the repository is unused.
     pub(crate) in_use: Notify,
-    /// Asks for a verification.
+    /// The signal that requests a verification of the repository.
     pub(crate) suspect: Notify,
-    /// One look at the disk at a time, so that an older one never overwrites a newer one.
+    /// The lock that serializes reading the held revisions from disk, so that an older result never
+    /// overwrites a newer one.
     looking: Mutex<()>,
 }
 
@@ -142,8 +151,8 @@ impl Local {
         }
     }
 
-    /// Runs `work` where it may block. A failure that is not the input's fault has the repository
-    /// verified.
+    /// Runs `work` on the repository, on a thread that may block. An error that was not caused by
+    /// bad input triggers a verification of the repository.
     pub(crate) async fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
@@ -154,35 +163,43 @@ impl Local {
         done.inspect_err(|error| self.report(error))
     }
 
+    /// Requests a verification of the repository, unless `error` only means that some input was
+    /// rejected.
     pub(crate) fn report(&self, error: &RepositoryError) {
         if !matches!(error, RepositoryError::Refused(_)) {
             self.suspect.notify_one();
         }
     }
 
-    /// What is held, read from the disk: the directory may have vanished under a running master.
+    /// Reads the set of held revisions from disk and updates the shared state. The cached set is
+    /// not enough, because the directory may have been deleted while the master is running.
     pub(crate) async fn held(&self) -> Result<BTreeSet<ObjectId>, RepositoryError> {
-        let _turn = self.looking.lock().await;
+        let _guard = self.looking.lock().await;
         let held = self.with(|repository| repository.held()).await;
-        let now = held.clone().unwrap_or_default();
-        if held.is_err() || !now.is_empty() {
+        let on_disk = held.clone().unwrap_or_default();
+
+        // Upkeep is needed unless the repository is empty. Fetching is needed if revisions
+        // vanished.
+        if held.is_err() || !on_disk.is_empty() {
             self.in_use.notify_one();
         }
-        if !self.state.borrow().held.is_subset(&now) {
+        if !self.state.borrow().held.is_subset(&on_disk) {
             self.wanted.notify_one();
         }
 
-        self.state.send_modify(|state| state.held = now);
+        self.state.send_modify(|state| state.held = on_disk);
         held
     }
 
-    /// What other masters may count on.
+    /// Returns the inventory that this master reports to others: the revisions that it holds, and
+    /// its problems. A corrupt or unreadable repository is reported as holding nothing.
     pub(crate) async fn inventory(&self) -> Inventory {
         let path = || Repositories::path(&self.data_dir, self.tree);
         let held = self.held().await.map_err(|error| format!("{}: {error}", path().display()));
         let remotes = self.state.borrow().remotes;
         let problems =
             self.state.borrow().problems.values().flatten().take(PROBLEMS_MAX).cloned().collect();
+
         match self.require_sound().and(held) {
             Ok(held) => {
                 Inventory { held, trouble: self.state.borrow().trouble.clone(), problems, remotes }
@@ -193,26 +210,29 @@ impl Local {
         }
     }
 
+    /// Fails with a description of the corruption if the repository is marked as corrupt.
     pub(crate) fn require_sound(&self) -> Result<(), String> {
         self.state.borrow().corrupt.clone().map_or(Ok(()), Err)
     }
 
+    /// Returns the revisions of this tree that the replicated state lists as usable.
     pub(crate) fn usable(&self) -> BTreeSet<ObjectId> {
         self.consensus.tables().usable(self.tree)
     }
 
-    /// The current revisions of the tree's environments.
+    /// Returns the current revision of each environment in this tree.
     pub(crate) fn current(&self) -> BTreeSet<ObjectId> {
         self.consensus.tables().revisions().of(self.tree).values().copied().collect()
     }
 
-    /// The revisions whose loss an operator has to act on: the current ones, and those that open
-    /// jobs name.
+    /// Returns the revisions whose loss requires action by an operator: the current ones, and those
+    /// that open jobs refer to.
     pub(crate) fn needed(&self) -> BTreeSet<ObjectId> {
         &self.current() | &self.consensus.tables().revisions_of_open_jobs()
     }
 
-    /// From now on `commit` is not released before the log has passed `until`.
+    /// Records `commit` as offered, so that it is not released before the log's time has passed
+    /// `until`.
     pub(crate) async fn keep(&self, commit: ObjectId, until: LogicalTime) {
         let _no_release = self.releasing.read().await;
         self.state.send_modify(|state| {
@@ -222,24 +242,28 @@ impl Local {
         self.in_use.notify_one();
     }
 
-    /// Whether `commit` is held, or comes to be `within` that time.
-    pub(crate) async fn arrives(&self, commit: ObjectId, within: Duration) -> bool {
+    /// Waits at most `timeout` until the repository holds `commit`, and returns whether it does.
+    pub(crate) async fn arrives(&self, commit: ObjectId, timeout: Duration) -> bool {
         if self.state.borrow().held.contains(&commit) {
             return true;
         }
         let mut state = self.state.subscribe();
         let arrived = async { state.wait_for(|state| state.held.contains(&commit)).await.is_ok() };
-        tokio::time::timeout(within, arrived).await.unwrap_or(false)
+        tokio::time::timeout(timeout, arrived).await.unwrap_or(false)
     }
 
-    /// Bytes that may be written without taking the disk's reserve, which the log needs.
+    /// Returns the number of bytes that may be written without using the disk's reserve, which the
+    /// Raft log needs.
     pub(crate) fn room_bytes(&self) -> u64 {
-        let room = self.consensus.space().room();
-        room.free_bytes.saturating_sub(room.reserve_bytes)
+        let disk = self.consensus.space().room();
+        disk.free_bytes.saturating_sub(disk.reserve_bytes)
     }
 
+    /// Returns the statistics of this repository, for the metrics.
     pub(crate) fn figures(&self) -> Figures {
         let usable = self.usable();
+
+        // A revision that no master has and that nothing needs does not count as missing.
         let lost = self.state.borrow().lost.clone();
         let given_up = if lost.is_empty() { lost } else { &lost - &self.needed() };
         let state = self.state.borrow();
@@ -249,12 +273,14 @@ impl Local {
         } else {
             expected.difference(&state.held).count()
         };
+
         let State { fetched_bytes, resets, .. } = *state;
         Figures { usable: usable.len() as u64, lacking: lacking as u64, fetched_bytes, resets }
     }
 }
 
-/// Room for a pack. Its file has no name, so a crash leaves nothing behind.
+/// Creates a temporary buffer for a pack, which spills from memory into a file in `data_dir`. The
+/// file has no name, so a crash leaves nothing behind.
 pub(crate) fn spool(data_dir: &Path) -> SpooledTempFile {
     tempfile::spooled_tempfile_in(SPOOL_MEMORY_BYTES, data_dir)
 }

@@ -1,8 +1,8 @@
-//! Packs on their way to other masters.
+//! Creates git packs for other masters and serves them in parts.
 //!
-//! **Invariants.** Each master has at most one pack of a tree here. A pack is made whole before its
-//! first part leaves, so that its reader can go on at any offset after a broken link. It goes when
-//! its last part has left, or when its reader stays away.
+//! Each other master has at most one open pack for each tree. A pack is written completely before
+//! its first part is sent, so the reader can resume at any offset after a broken connection. The
+//! pack is deleted when its last part has been sent, or when the reader does not come back in time.
 
 use crate::local::{Local, spool};
 use crate::peers::WORKING_AFTER;
@@ -19,21 +19,22 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Bytes of one part.
+/// The size of one part of a pack, in bytes.
 const PART_BYTES: u64 = 512 * 1024;
 
-/// How long a pack waits for its reader to come back.
+/// The time for which a pack is retained after its reader's last request.
 const KEPT_FOR: Duration = Duration::from_secs(120);
 
-/// An offset, and where to send the part that begins there.
+/// A request for the part of a pack at an offset, with the channel for the reply.
 type PartRequest = (u64, oneshot::Sender<Result<FilesReply, String>>);
 
-/// The way to the task that owns a pack. Dropping it ends that task.
+/// A handle to the task that owns one pack. Dropping the handle ends the task.
 struct Pack {
     transfer: u64,
     requests: mpsc::Sender<PartRequest>,
 }
 
+/// The packs that other masters are downloading from this master, by reader and tree.
 pub(crate) struct Packs {
     open: Mutex<BTreeMap<(MasterId, TreeKind), Pack>>,
     tasks: TaskTracker,
@@ -45,7 +46,9 @@ impl Packs {
         Self { open: Mutex::default(), tasks, stop }
     }
 
-    /// Begins to make a pack for `reader`, unless it is the one that it asked for last.
+    /// Starts creating a pack for `reader` with the revisions `want`, omitting the objects of
+    /// `have`. This replaces the reader's previous pack of the same tree. Does nothing if the pack
+    /// with this `transfer` id already exists.
     pub(crate) fn begin(
         &self,
         local: &Arc<Local>,
@@ -77,7 +80,10 @@ impl Packs {
         )));
     }
 
-    /// The part of `reader`'s pack that begins at `offset`.
+    /// Returns the part of `reader`'s pack that begins at `offset`, or `Working` if it is not ready
+    /// within a second.
+    ///
+    /// Fails if the pack has been replaced or deleted, or could not be created.
     pub(crate) async fn read(
         &self,
         tree: TreeKind,
@@ -105,7 +111,8 @@ impl Packs {
     }
 }
 
-/// Makes a pack and hands out its parts.
+/// Creates a pack and then answers requests for its parts. Returns when the last part has been
+/// sent, the reader has been idle for too long, or the pack has been replaced.
 async fn serve(
     local: Arc<Local>,
     want: Vec<ObjectId>,
@@ -113,26 +120,29 @@ async fn serve(
     mut out: Bounded,
     mut queue: mpsc::Receiver<PartRequest>,
 ) {
-    let made = local
+    let pack = local
         .with(move |repository| repository.pack(&want, &have, &mut out).map(|()| out.file))
         .await;
-    let made = made.map(|file| Arc::new(Mutex::new(file)));
+    let pack = pack.map(|file| Arc::new(Mutex::new(file)));
+
     while let Ok(Some((offset, reply))) = tokio::time::timeout(KEPT_FOR, queue.recv()).await {
-        let part = match made.clone() {
+        let part = match pack.clone() {
             Ok(file) => local.with(move |_| Ok(read_part(&file, offset)?)).await,
             Err(error) => Err(error),
         };
-        let more = part.as_ref().is_ok_and(|(size, _)| offset.saturating_add(PART_BYTES) < *size);
+
+        let has_more =
+            part.as_ref().is_ok_and(|(size, _)| offset.saturating_add(PART_BYTES) < *size);
         let part = part
             .map(|(size, data)| FilesReply::Part { size, data })
             .map_err(|error| error.to_string());
-        if reply.send(part).is_ok() && !more {
+        if reply.send(part).is_ok() && !has_more {
             return;
         }
     }
 }
 
-/// The size of the whole pack, and one part of it.
+/// Returns the total size of the pack in `file` and the part that begins at `offset`.
 fn read_part(file: &Mutex<SpooledTempFile>, offset: u64) -> io::Result<(u64, Vec<u8>)> {
     let file = &mut *file.lock();
     let size = file.seek(SeekFrom::End(0))?;
@@ -142,11 +152,13 @@ fn read_part(file: &Mutex<SpooledTempFile>, offset: u64) -> io::Result<(u64, Vec
     Ok((size, data))
 }
 
-/// A pack in the making. It ends at the disk's reserve, and when its reader has asked for another
-/// one.
+/// A writer for a pack under construction. Writing fails if it would use the disk's reserve, or if
+/// the reader has requested a different pack meanwhile.
 struct Bounded {
     file: SpooledTempFile,
+    /// The number of bytes that may still be written to disk.
     room_bytes: u64,
+    /// The reader's request channel, which closes when the pack is no longer wanted.
     reader: mpsc::WeakSender<PartRequest>,
 }
 
@@ -156,6 +168,7 @@ impl Write for Bounded {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
 
+        // Only count bytes once the buffer has spilled from memory to disk.
         if self.file.is_rolled() {
             self.room_bytes = self
                 .room_bytes

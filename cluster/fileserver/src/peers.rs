@@ -1,4 +1,4 @@
-//! Questions to the repositories of other masters.
+//! Requests to the repositories of other masters.
 
 use crate::local::Local;
 use saltern_consensus::handle::Consensus;
@@ -9,63 +9,67 @@ use saltern_wire::master::master_name;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a master works on a question before it answers [`FilesReply::Working`].
+/// The time for which a master works on a request before it replies with [`FilesReply::Working`].
 pub(crate) const WORKING_AFTER: Duration = Duration::from_secs(1);
 
-/// How long an answer without file content may take.
+/// The timeout for a reply that carries no file content.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
-/// How long a part of a pack may take: enough for a link of 1 Mbit/s.
+/// The timeout for one part of a pack. It is long enough for a link of 1 Mbit/s.
 const PART_WITHIN: Duration = Duration::from_secs(6);
 
-/// Why a question brought no reply.
+/// The reason why a request to another master failed.
 pub(crate) enum NoReply {
-    /// The link failed; the same question may work later.
+    /// The master did not respond. The same request may succeed later.
     Silent,
-    /// The master said why.
+    /// The master responded with this error message.
     Failed(String),
 }
 
-/// The other masters of the master list.
+/// Returns all masters in the master list except this one.
 pub(crate) fn others(consensus: &Consensus) -> BTreeSet<MasterId> {
     let mut others = consensus.mesh().listed();
     others.remove(&consensus.id());
     others
 }
 
+/// Returns the name of `master`, for use in messages.
 pub(crate) fn name(consensus: &Consensus, master: MasterId) -> String {
-    // Only for messages, and apply has verified it.
+    // The signature is not checked here. It was verified when the list was applied.
     master_name(
         consensus.tables().master_list().and_then(|signed| signed.peek().ok()).as_ref(),
         master,
     )
 }
 
-/// Packs travel on the connection for snapshots, so that no proposal waits behind one.
+/// Sends `call` to the master `to` and returns its reply. Packs use the connection for snapshots,
+/// so that they never delay a proposal.
 pub(crate) async fn ask(
     local: &Local,
     to: MasterId,
     call: FilesCall,
 ) -> Result<FilesReply, NoReply> {
-    let (channel, within) = match call {
+    let (channel, timeout) = match call {
         FilesCall::Inventory | FilesCall::Offer { .. } => (Channel::Work, ANSWER_WITHIN),
         FilesCall::Pack { .. } | FilesCall::Read { .. } => (Channel::Snapshot, PART_WITHIN),
     };
     let request = Request::Files(FilesRequest { tree: local.tree, call });
-    match local.consensus.mesh().ask(to, channel, &request, within).await {
+    match local.consensus.mesh().ask(to, channel, &request, timeout).await {
         Ok(Response::Files(reply)) => Ok(reply),
         Ok(Response::Failed(cause)) => Err(NoReply::Failed(cause)),
         Ok(_) | Err(_) => Err(NoReply::Silent),
     }
 }
 
-/// What a master holds, if it answers. It may be this one.
-pub(crate) async fn inventory(local: &Local, of: MasterId) -> Option<(MasterId, Inventory)> {
-    if of == local.consensus.id() {
-        return Some((of, local.inventory().await));
+/// Returns the id and the inventory of `master`, which may be this master. Returns `None` if it
+/// does not respond.
+pub(crate) async fn inventory(local: &Local, master: MasterId) -> Option<(MasterId, Inventory)> {
+    if master == local.consensus.id() {
+        return Some((master, local.inventory().await));
     }
-    let Ok(FilesReply::Inventory(inventory)) = ask(local, of, FilesCall::Inventory).await else {
+    let Ok(FilesReply::Inventory(inventory)) = ask(local, master, FilesCall::Inventory).await
+    else {
         return None;
     };
-    Some((of, inventory))
+    Some((master, inventory))
 }

@@ -1,9 +1,9 @@
-//! Revisions on a master that carries the truth on alone, after a restore or a recovery. The master
-//! is stopped; all calls block.
+//! Salvages file revisions on a master that continues the cluster alone after a restore or a
+//! recovery. The master must be stopped, and all functions block.
 //!
-//! The log may name revisions that only lost disks had. What a copy of another survivor's
-//! repositories or a corrupt one still has is saved; the rest is forgotten, so that every usable
-//! revision is whole again.
+//! The log may list revisions that existed only on disks that are now lost. They are recovered
+//! where possible, from copies of other survivors' repositories or from a corrupt local repository.
+//! The rest are removed from the replicated state, so that every usable revision is complete again.
 
 use crate::local::{Repositories, spool};
 use saltern_repository::{GitRepository, Repository, RepositoryError};
@@ -16,21 +16,25 @@ use std::fmt;
 use std::io::Seek;
 use std::path::{Path, PathBuf};
 
-/// Revisions of both trees.
+/// A set of revisions from both trees.
 pub type RevisionSet = BTreeSet<(TreeKind, ObjectId)>;
 
-/// What a data directory holds, verified. A corrupt repository counts as empty.
+/// Verifies the repositories in `data_dir` and returns the revisions that they hold. A corrupt
+/// repository counts as empty.
+///
+/// Fails if a repository cannot be read for a reason other than corruption.
 pub fn whole(data_dir: &Path) -> Result<RevisionSet, RepositoryError> {
     let repositories = Repositories::on_disk(data_dir);
-    let mut whole = RevisionSet::new();
+    let mut intact = RevisionSet::new();
     for tree in TreeKind::ALL {
         if is_sound(&**repositories.of(tree))? {
-            whole.extend(std::iter::repeat(tree).zip(repositories.of(tree).held()?));
+            intact.extend(std::iter::repeat(tree).zip(repositories.of(tree).held()?));
         }
     }
-    Ok(whole)
+    Ok(intact)
 }
 
+/// Verifies `repository` and returns whether it is free of corruption. Other errors are passed on.
 fn is_sound(repository: &dyn Repository) -> Result<bool, RepositoryError> {
     match repository.verify() {
         Err(RepositoryError::Corrupt(_)) => Ok(false),
@@ -38,16 +42,16 @@ fn is_sound(repository: &dyn Repository) -> Result<bool, RepositoryError> {
     }
 }
 
-/// What the truth names.
+/// The revisions and environments that the replicated state lists.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wanted {
     usable: RevisionSet,
-    /// Every environment.
+    /// All environments of both trees.
     pub environments: Vec<EnvironmentRecord>,
 }
 
 impl Wanted {
-    /// Of `tables`.
+    /// Reads the usable revisions and the environments from `tables`.
     pub fn of(tables: &Tables) -> Self {
         let usable = TreeKind::ALL
             .into_iter()
@@ -55,13 +59,19 @@ impl Wanted {
         Self { usable: usable.collect(), environments: tables.environments() }
     }
 
-    /// Brings what `data_dir` lacks from `copies` of other masters' directories of repositories,
-    /// and says what is still missing.
+    /// Copies the revisions that `data_dir` is missing from `copies`, and returns those that are
+    /// still missing. Each of `copies` is a copy of another master's repositories directory.
+    ///
+    /// Fails on I/O errors, or if a repository cannot be listed. A damaged revision in a copy is
+    /// skipped.
     pub fn gather(self, data_dir: &Path, copies: &[PathBuf]) -> Result<Losses, RepositoryError> {
         let mut lost = self.usable.clone();
         for tree in TreeKind::ALL {
             let path = Repositories::path(data_dir, tree);
             let own = GitRepository::open(&path);
+
+            // Move a corrupt repository aside. It is still used below, as the last source to copy
+            // from.
             let aside = path.with_extension("corrupt");
             if !is_sound(&own)? {
                 GitRepository::open(&aside).reset()?;
@@ -71,9 +81,9 @@ impl Wanted {
             for source in copies.iter().map(|copy| copy.join(format!("{tree}.git"))).chain([aside])
             {
                 let source = GitRepository::open(source);
-                let offered = &source.held()? - &own.held()?;
+                let available = &source.held()? - &own.held()?;
                 for commit in
-                    offered.into_iter().filter(|commit| self.usable.contains(&(tree, *commit)))
+                    available.into_iter().filter(|commit| self.usable.contains(&(tree, *commit)))
                 {
                     // Any other error means that this copy of the revision is damaged.
                     if let Err(error @ RepositoryError::Io(_)) =
@@ -85,20 +95,22 @@ impl Wanted {
             }
 
             let held = own.held()?;
-            lost.retain(|(of, commit)| *of != tree || !held.contains(commit));
+            lost.retain(|(lost_tree, commit)| *lost_tree != tree || !held.contains(commit));
         }
 
         Ok(Losses { wanted: self, lost })
     }
 }
 
+/// Copies the revision `commit` from one repository to another through a temporary pack in
+/// `data_dir`, and holds it there.
 fn copy(
     from: &dyn Repository,
     to: &dyn Repository,
     commit: ObjectId,
     data_dir: &Path,
 ) -> Result<(), RepositoryError> {
-    let without = |have: &[ObjectId]| {
+    let copy_omitting = |have: &[ObjectId]| {
         let mut pack = spool(data_dir);
         from.pack(&[commit], have, &mut pack)?;
         pack.rewind()?;
@@ -106,12 +118,13 @@ fn copy(
         to.hold(commit)
     };
 
-    // To leave revisions out, `from` reads them, and they may be the damaged ones.
-    without(&Vec::from_iter(to.held()?)).or_else(|_| without(&[]))
+    // First omit the objects that `to` already has. That makes `from` read those revisions, which
+    // may be the damaged ones, so fall back to a full pack.
+    copy_omitting(&Vec::from_iter(to.held()?)).or_else(|_| copy_omitting(&[]))
 }
 
-/// The revisions that the truth names and the disk lacks. Its `Display` is lines for the operator;
-/// none without files.
+/// The revisions that the replicated state lists but that could not be salvaged. `Display` prints a
+/// report for the operator, which is empty if the cluster has no files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Losses {
     wanted: Wanted,
@@ -119,8 +132,11 @@ pub struct Losses {
 }
 
 impl Losses {
-    /// The entries that carry the log on. Lost revisions go first: the master serves as soon as
-    /// `force_new_cluster` is applied.
+    /// Returns the log entries with which the recovered cluster continues: one that removes the
+    /// lost revisions, if there are any, and then `force_new_cluster`.
+    ///
+    /// The order matters, because the master starts serving as soon as `force_new_cluster` is
+    /// applied.
     pub fn entries(&self, force_new_cluster: Proposal) -> Vec<Proposal> {
         if self.lost.is_empty() {
             return vec![force_new_cluster];
@@ -152,18 +168,19 @@ impl fmt::Display for Losses {
             )?;
         }
 
+        // An environment falls back to its newest revision that is not lost.
         for record in &self.wanted.environments {
             let EnvironmentRecord { tree, name, current, .. } = record;
             let lost = format!("{tree}/{name} lost its revision {}", current.commit.short());
             match record.revisions().find(|revision| !self.lost.contains(&(*tree, revision.commit)))
             {
-                Some(whole) if whole == current => {}
-                Some(whole) => {
+                Some(intact) if intact == current => {}
+                Some(intact) => {
                     writeln!(
                         f,
                         "falls back      {lost} and is at {} of {}: push again",
-                        whole.commit.short(),
-                        whole.time
+                        intact.commit.short(),
+                        intact.time
                     )?;
                 }
                 None => writeln!(f, "removed         {lost} and all earlier ones: push again")?,

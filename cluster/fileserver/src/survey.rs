@@ -1,5 +1,6 @@
-//! Which master has which usable revision, asked at one moment. Like presence, it is never in the
-//! log: a disk can be lost.
+//! A snapshot of which master holds which usable revision, collected by querying the masters. Like
+//! minion presence, this information is never written to the log, because a master can lose its
+//! disk at any time.
 
 use crate::local::Local;
 use crate::peers;
@@ -10,25 +11,32 @@ use saltern_wire::files::{ObjectId, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What the masters answered.
+/// The revisions that each responding master held at one moment, compared with those that the log
+/// lists as usable.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Survey {
     usable: BTreeSet<(TreeKind, ObjectId)>,
     /// The current revision of each environment, by `TREE/NAME`.
     current: BTreeMap<String, (TreeKind, ObjectId)>,
+    /// The revisions that are current or that an open job refers to.
     needed: BTreeSet<ObjectId>,
+    /// The inventories of the masters that responded.
     answers: BTreeMap<MasterId, Answer>,
 }
 
+/// One master's inventory, combined over both trees.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Answer {
     held: BTreeSet<(TreeKind, ObjectId)>,
+    /// The master's last fetch error, or the corruption of its repository.
     trouble: Option<String>,
+    /// The master's problems with its configured file sources.
     problems: Vec<String>,
 }
 
 impl Survey {
-    /// Asks `masters`, unless no revision is usable and no source of this master has had a problem.
+    /// Queries `masters` for their inventories. Returns an empty survey without querying if no
+    /// revision is usable and this master has never had a problem with a file source.
     pub(crate) async fn take(trees: &[Arc<Local>], masters: &BTreeSet<MasterId>) -> Self {
         let of_tree = |local: &Arc<Local>| std::iter::repeat(local.tree).zip(local.usable());
         let usable: BTreeSet<_> = trees.iter().flat_map(of_tree).collect();
@@ -48,42 +56,47 @@ impl Survey {
         Self { usable, current, needed, answers: answers.into_iter().flatten().collect() }
     }
 
-    /// Whether `master` holds a revision; `None` if it did not answer.
+    /// Returns whether `master` holds a revision, or `None` if it did not respond.
     pub fn holds(&self, master: MasterId, tree: TreeKind, commit: ObjectId) -> Option<bool> {
         self.answers.get(&master).map(|answer| answer.held.contains(&(tree, commit)))
     }
 
-    /// How `master` stands; `None` if it did not answer, or the cluster has no files. An earlier
-    /// revision that is lost counts only while an open job names it.
+    /// Returns how many revisions `master` is missing, with its errors. Returns `None` if it did
+    /// not respond or the cluster has no files.
+    ///
+    /// An old revision that no master has only counts as missing while an open job refers to it.
     pub fn status(&self, master: MasterId) -> Option<FilesStatus> {
-        let answer = self.answers.get(&master)?;
-        let mut lacking = &self.usable - &answer.held;
-        lacking.retain(|revision| !self.is_lost(revision) || self.needed.contains(&revision.1));
+        let inventory = self.answers.get(&master)?;
+        let mut missing = &self.usable - &inventory.held;
+        missing.retain(|revision| !self.is_lost(revision) || self.needed.contains(&revision.1));
 
-        let lost = lacking.iter().filter(|revision| self.is_lost(revision));
-        let trouble = answer.trouble.clone().filter(|_| !lacking.is_empty());
-        let problems = answer.problems.clone();
+        let lost = missing.iter().filter(|revision| self.is_lost(revision));
+        let error = if missing.is_empty() { None } else { inventory.trouble.clone() };
+        let problems = inventory.problems.clone();
         Some(FilesStatus {
-            missing: lacking.len() as u64,
+            missing: missing.len() as u64,
             lost: lost.count() as u64,
-            error: trouble,
+            error,
             problems,
         })
     }
 
-    /// Whether `master` may lack a revision that another one has. One that all lack does not count:
-    /// waiting for it would block every change of the voters.
+    /// Returns whether `master` may be missing a revision that another master has. A master that
+    /// did not respond counts as lagging.
+    ///
+    /// A revision that all masters are missing does not count, because waiting for it would block
+    /// every change of the voters.
     pub fn lags(&self, master: MasterId) -> bool {
         !self.usable.is_empty()
             && self.status(master).is_none_or(|status| status.missing > status.lost)
     }
 
-    /// How many usable revisions no answering master has.
+    /// Returns the number of usable revisions that no responding master has.
     pub fn lost_revisions(&self) -> usize {
         self.usable.iter().filter(|revision| self.is_lost(revision)).count()
     }
 
-    /// The environments whose current revision no answering master has, as `TREE/NAME`.
+    /// Returns the environments whose current revision no responding master has, as `TREE/NAME`.
     pub fn lost_environments(&self) -> Vec<&str> {
         self.current
             .iter()
@@ -97,15 +110,16 @@ impl Survey {
     }
 }
 
+/// Queries `master` for its inventory of each tree. Returns `None` if any query fails.
 async fn ask(trees: &[Arc<Local>], master: MasterId) -> Option<(MasterId, Answer)> {
-    let mut answer = Answer::default();
+    let mut combined = Answer::default();
     for local in trees {
         let (_, inventory) = peers::inventory(local, master).await?;
-        answer.held.extend(std::iter::repeat(local.tree).zip(inventory.held));
-        answer.trouble = answer.trouble.or(inventory.trouble);
-        answer.problems.extend(inventory.problems);
+        combined.held.extend(std::iter::repeat(local.tree).zip(inventory.held));
+        combined.trouble = combined.trouble.or(inventory.trouble);
+        combined.problems.extend(inventory.problems);
     }
-    Some((master, answer))
+    Some((master, combined))
 }
 
 #[cfg(test)]
@@ -115,7 +129,8 @@ mod tests {
     const CURRENT: (TreeKind, ObjectId) = (TreeKind::Files, ObjectId([1; 20]));
     const EARLIER: (TreeKind, ObjectId) = (TreeKind::Files, ObjectId([2; 20]));
 
-    /// Returns a survey of two usable revisions, in which masters 1, 2, ... hold these.
+    /// Returns a survey of two usable revisions, in which master 1 holds `held[0]`, master 2 holds
+    /// `held[1]`, and so on.
     fn survey(held: &[&[(TreeKind, ObjectId)]]) -> Survey {
         let answers = held
             .iter()

@@ -1,4 +1,5 @@
-//! A master with repositories in memory, for the tests of this crate and of the crates above it.
+//! A master with in-memory repositories, for the tests of this crate and of the crates that depend
+//! on it.
 
 use crate::handle::Files;
 use crate::local::Repositories;
@@ -11,9 +12,10 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// A cluster of one master that holds files and pillar. Its methods panic if they fail.
+/// A test cluster of a single master with in-memory file and pillar repositories. Its methods panic
+/// on failure.
 pub struct TestCluster {
-    /// The master.
+    /// The cluster's only master.
     pub master: SingleMaster,
     /// The handle to the master's revisions.
     pub files: Files,
@@ -48,13 +50,15 @@ impl TestCluster {
         }
     }
 
-    /// Writes a layer of `files`, given as path and content, without making it a revision.
+    /// Writes `files`, given as pairs of path and content, to the repository as a commit, and
+    /// returns its id. The commit does not become a revision.
     pub fn store(&self, tree: TreeKind, files: &[(&str, &str)]) -> ObjectId {
         let files: Vec<_> = files.iter().map(|(path, text)| (*path, text.as_bytes())).collect();
         layer::from_files(self.repository(tree), &files).expect("the paths are valid")
     }
 
-    /// Returns the change that makes `commit` the next revision of `environment`, as a push.
+    /// Builds the change that makes `commit` the next revision of `environment`, as if it had been
+    /// pushed with git.
     pub fn next_revision(&self, tree: TreeKind, environment: &str, commit: ObjectId) -> Advance {
         let environment = Environment::new(environment).expect("a valid name");
         let record = self.master.consensus.tables().environment(tree, &environment);

@@ -1,9 +1,9 @@
-//! Keeps a repository small and sound: releases what is not usable, collects garbage, and replaces
-//! a repository that is corrupt.
+//! Keeps a repository small and intact. Background loops release revisions that are no longer
+//! usable, collect garbage, and replace the repository if it is corrupt.
 //!
-//! **Invariants.** An offered revision is released only when the applied log has passed the end of
-//! its offer: from there on apply refuses its proposal. A restart forgets offers, so everything
-//! stays until those from before it have ended.
+//! An offered revision is released only after the time in the applied log has passed the end of the
+//! offer. From then on, the state machine rejects a proposal of that revision. Offers are not
+//! persisted, so after a restart nothing is released until all earlier offers must have expired.
 
 use crate::local::{Local, OFFER_LASTS, Repositories};
 use crate::peers;
@@ -14,39 +14,46 @@ use saltern_wire::limits::REPOSITORY_BYTES_MAX;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause between two looks at a repository that is in use.
+/// The interval between two checks of a repository that is in use.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Shortest time between two collections of garbage.
+/// The minimum time between two garbage collections.
 const COLLECT_EVERY: Duration = Duration::from_secs(600);
 
-/// After a collection, the next one waits at least so many times as long as it took.
+/// The minimum pause after a garbage collection, as a multiple of the time that it took.
 const COLLECT_REST_FACTOR: u32 = 100;
 
-/// Growth after which garbage is collected although nothing was released, in bytes.
+/// The growth of a repository, in bytes, that triggers a garbage collection even if no revision was
+/// released.
 const GROWTH_BYTES: u64 = REPOSITORY_BYTES_MAX / 10;
 
-/// Time between two verifications without a suspicion: a copy that has rotted unread must not be
-/// counted on.
+/// The interval between routine verifications of a repository. They detect silent corruption in a
+/// copy that nobody reads but that other masters rely on.
 const VERIFY_EVERY: Duration = Duration::from_secs(24 * 3600);
 
-/// After a verification, the next one waits so many times as long as it took.
+/// The minimum pause after a verification, as a multiple of the time that it took.
 const VERIFY_REST_FACTOR: u32 = 10;
 
-/// Runs for as long as the master does; waits while it has no files.
+/// Waits until the repository is first used, then runs its cleanup and verification loops. Never
+/// returns.
 pub(crate) async fn run(local: Arc<Local>) {
     local.in_use.notified().await;
     futures::future::join(clean_all(&local), verify_all(&local)).await;
 }
 
+/// Periodically releases unneeded revisions and collects garbage. Starts once this master is in
+/// contact with a quorum, and never returns.
 async fn clean_all(local: &Local) {
     while !local.consensus.quorum().fresh {
         tokio::time::sleep(LOOK_EVERY).await;
     }
 
-    // Twice: the master that made an offer may estimate the time ahead of this one.
+    // Offers from before a restart are forgotten, so wait until they have expired. Allow twice
+    // their lifetime, because the offering master's estimate of the time may be ahead of this
+    // master's.
     let forgotten_offers_end = local.consensus.now().plus(OFFER_LASTS * 2);
     let mut collector = Collector { not_before: Duration::ZERO, size_bytes: 0, released: false };
+
     loop {
         local.consensus.next_period(LOOK_EVERY).await;
         let cleaned = async {
@@ -54,23 +61,30 @@ async fn clean_all(local: &Local) {
             collector.collect_if_due(local).await
         };
         if let Err(error) = cleaned.await {
-            tracing::warn!(tree = %local.tree, %error, "the repository was not cleaned up; trying again later");
+            tracing::warn!(
+                tree = %local.tree,
+                %error,
+                "the repository was not cleaned up; trying again later"
+            );
         }
     }
 }
 
-/// Collects garbage rarely: a collection rewrites the whole repository, and pushes to this master
-/// wait for it.
+/// The schedule of a repository's garbage collections. They are kept rare, because a collection
+/// rewrites the entire repository and pushes to this master wait for it.
 struct Collector {
-    /// On the monotonic clock.
+    /// The earliest time for the next collection, on the monotonic clock.
     not_before: Duration,
-    /// The size of the repository after the last collection; 0 before the first look.
+    /// The size of the repository after the last collection, or 0 before it was first measured.
     size_bytes: u64,
-    /// Whether revisions were released since.
+    /// Whether revisions were released since the last collection.
     released: bool,
 }
 
 impl Collector {
+    /// Collects garbage if revisions were released, the repository has grown a lot, or a push
+    /// requested it. Does nothing during the pause after the last collection, if the repository is
+    /// corrupt, if the disk is too full, or while new objects are being written.
     async fn collect_if_due(&mut self, local: &Local) -> Result<(), RepositoryError> {
         let now = || local.consensus.clock().monotonic();
         let size = async || local.with(|repository| repository.size_bytes()).await;
@@ -78,45 +92,66 @@ impl Collector {
             return Ok(());
         }
 
+        // Cap the first baseline, so that a repository that is already large gets collected.
         let size_bytes = size().await?;
         if self.size_bytes == 0 {
             self.size_bytes = size_bytes.min(REPOSITORY_BYTES_MAX / 2);
         }
 
-        // Refused pushes leave objects too, without any release.
+        // Growth also counts, because rejected pushes leave objects behind without any release.
         let due = self.released
             || size_bytes > self.size_bytes + GROWTH_BYTES
             || local.state.borrow().wants_collection;
         if !due {
             return Ok(());
         }
+
+        // A collection may need space for a second copy of the repository.
         if size_bytes > local.room_bytes() {
-            tracing::warn!(tree = %local.tree, needed_bytes = size_bytes, "no room to collect garbage: free space on this disk");
+            tracing::warn!(
+                tree = %local.tree,
+                needed_bytes = size_bytes,
+                "no room to collect garbage: free space on this disk"
+            );
             self.not_before = now() + COLLECT_EVERY;
             return Ok(());
         }
+
+        // Collect unless objects are being written. The pause also applies after a failure.
         let Ok(_no_write) = local.collecting.try_write() else { return Ok(()) };
         let began = now();
         let collected = local.with(|repository| repository.collect()).await;
         self.not_before =
             now() + COLLECT_EVERY.max(now().saturating_sub(began) * COLLECT_REST_FACTOR);
         collected?;
+
         local.state.send_modify(|state| {
             state.collections += 1;
             state.wants_collection = false;
         });
-        (self.size_bytes, self.released) = (size().await?, false);
-        tracing::info!(tree = %local.tree, bytes_before = size_bytes, bytes = self.size_bytes, "collected garbage");
+        self.size_bytes = size().await?;
+        self.released = false;
+        tracing::info!(
+            tree = %local.tree,
+            bytes_before = size_bytes,
+            bytes = self.size_bytes,
+            "collected garbage"
+        );
         Ok(())
     }
 }
 
-/// Releases what is neither usable nor offered; whether there was any.
+/// Releases the held revisions that are neither usable nor offered, and returns whether there were
+/// any.
+///
+/// Releases nothing until the log's time has passed `not_before`, or while a backup, an offer or a
+/// download is in progress.
 async fn release(local: &Local, not_before: LogicalTime) -> Result<bool, RepositoryError> {
     let held = local.held().await?;
     let Ok(_no_offer) = local.releasing.try_write() else { return Ok(false) };
 
-    // The time first: what became usable up to it is then among the usable.
+    // Read the time first, so that the usable set includes everything that became usable up to that
+    // time.
     let applied = local.consensus.tables().time();
     let mut unwanted = &held - &local.usable();
     local.state.send_modify(|state| {
@@ -124,7 +159,8 @@ async fn release(local: &Local, not_before: LogicalTime) -> Result<bool, Reposit
         unwanted.retain(|commit| !state.offered.contains_key(commit));
     });
 
-    // A pack on its way in is made of differences to what is held.
+    // A pack that is being downloaded consists of deltas against the held revisions, so those must
+    // stay.
     if unwanted.is_empty() || applied <= not_before || local.state.borrow().fetching {
         return Ok(false);
     }
@@ -137,7 +173,8 @@ async fn release(local: &Local, not_before: LogicalTime) -> Result<bool, Reposit
     local.held().await.map(|_| true)
 }
 
-/// Verifies at the start, daily, and after an error.
+/// Verifies the repository at startup, once a day, and after a reported error. Replaces it if it is
+/// corrupt. Never returns.
 async fn verify_all(local: &Local) {
     loop {
         let began = local.consensus.clock().monotonic();
@@ -154,12 +191,14 @@ async fn verify_all(local: &Local) {
 
         tokio::time::sleep((took * VERIFY_REST_FACTOR).max(LOOK_EVERY)).await;
 
-        // Suspicion or not, it is time for the next one.
+        // Wait for the routine interval, or until an error requests a verification.
         let _ = tokio::time::timeout(VERIFY_EVERY, local.suspect.notified()).await;
     }
 }
 
-/// Throws a corrupt repository away, as soon as other masters hold all that is usable in it.
+/// Recovers from a corrupt repository. Marks it as corrupt, and discards it as soon as other
+/// masters hold all of its usable revisions, so that they are fetched again. Until then,
+/// periodically tries to repair it.
 async fn replace(local: &Local, cause: &str) {
     let cause = format!(
         "{} is corrupt ({cause}). It is fetched anew once other masters have its revisions; \
@@ -168,7 +207,8 @@ async fn replace(local: &Local, cause: &str) {
     );
     tracing::error!("{cause}");
 
-    // First, so that two corrupt masters do not count on each other.
+    // Mark the repository first, so that it reports no revisions. Otherwise two corrupt masters
+    // could each rely on the other's copy.
     local.state.send_modify(|state| state.corrupt = Some(cause));
 
     let mut next_repair = Duration::ZERO;
@@ -177,14 +217,23 @@ async fn replace(local: &Local, cause: &str) {
             match local.with(|repository| repository.reset()).await {
                 Ok(()) => break,
                 Err(error) => {
-                    tracing::error!(tree = %local.tree, %error, "the corrupt repository was not removed")
+                    tracing::error!(
+                        tree = %local.tree,
+                        %error,
+                        "the corrupt repository was not removed"
+                    );
                 }
             }
         } else if local.consensus.clock().monotonic() >= next_repair {
+            // The repository may have the last copy of a revision, so try to save it.
             if repair(local).await.is_ok() {
-                tracing::warn!(tree = %local.tree, "the damage was in no revision; the repository is sound again");
+                tracing::warn!(
+                    tree = %local.tree,
+                    "the damage was in no revision; the repository is sound again"
+                );
                 local.state.send_modify(|state| state.corrupt = None);
-                return local.wanted.notify_one();
+                local.wanted.notify_one();
+                return;
             }
             next_repair = local.consensus.clock().monotonic() + COLLECT_EVERY;
         }
@@ -201,8 +250,8 @@ async fn replace(local: &Local, cause: &str) {
     local.wanted.notify_one();
 }
 
-/// Verifies again without the garbage: the damage may be there, or have been a passing error. A
-/// collection that fails deletes nothing.
+/// Collects garbage if possible and verifies the repository again. This succeeds if the corruption
+/// was only in garbage or was a transient error. A collection that fails deletes nothing.
 async fn repair(local: &Local) -> Result<(), RepositoryError> {
     if local.with(|repository| repository.size_bytes()).await? <= local.room_bytes()
         && let Ok(_no_write) = local.collecting.try_write()
@@ -212,8 +261,10 @@ async fn repair(local: &Local) -> Result<(), RepositoryError> {
     local.with(|repository| repository.verify()).await
 }
 
+/// Returns whether the repository can be discarded without loss, because other masters hold all of
+/// its usable revisions.
 async fn is_dispensable(local: &Local) -> bool {
-    // Tables that lag do not know all that is usable.
+    // Stale tables may not list all usable revisions.
     if !local.consensus.quorum().fresh {
         return false;
     }
@@ -223,9 +274,9 @@ async fn is_dispensable(local: &Local) -> bool {
         only_here.retain(|commit| held.contains(commit));
     }
 
-    let asked =
+    let requests =
         peers::others(&local.consensus).into_iter().map(|master| peers::inventory(local, master));
-    for (_, inventory) in join_all(asked).await.into_iter().flatten() {
+    for (_, inventory) in join_all(requests).await.into_iter().flatten() {
         only_here.retain(|commit| !inventory.held.contains(commit));
     }
 
@@ -242,7 +293,7 @@ mod tests {
 
     const TREE: TreeKind = TreeKind::Files;
 
-    /// Holds a revision that no environment names.
+    /// Stores and holds a commit that is not a revision of any environment, and returns its id.
     fn hold_unusable(cluster: &TestCluster) -> ObjectId {
         let commit = cluster.store(TREE, &[("motd", "unusable")]);
         cluster.repository(TREE).hold(commit).unwrap();
@@ -273,7 +324,8 @@ mod tests {
         let offered = hold_unusable(&cluster);
         local.keep(offered, local.consensus.now().plus(Duration::from_secs(1))).await;
 
-        // The clock alone is not enough: a late proposal is judged by the time in the log.
+        // The clock passing the offer's end is not enough, because a late proposal is judged by the
+        // time in the log.
         tokio::time::sleep(Duration::from_secs(2)).await;
         release(local, LogicalTime::ZERO).await.unwrap();
         assert_eq!(held(&cluster), [offered]);

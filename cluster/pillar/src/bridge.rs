@@ -1,9 +1,9 @@
-//! Stock Salt on a master: modules of `ext_pillar` and `master_tops`, and Python in the pillar
-//! tree.
+//! Runs stock Salt's Python code on a master: `ext_pillar` and `master_tops` modules, and Python in
+//! the pillar tree. The code runs in a helper process, called a bridge.
 //!
-//! **Invariants.** Modules come from Salt and from `extension_modules`, never from a pushed tree.
-//! Python has the master's rights, so what a pillar file brings along runs only with
-//! `pillar_host_access`.
+//! Modules are loaded from Salt and from `extension_modules`, never from a pushed tree. Python runs
+//! with the master's privileges, so code from a pillar file runs only if `pillar_host_access` is
+//! set.
 
 use parking_lot::Mutex;
 use saltern_bridge::{Bridge, Peer, Request};
@@ -17,17 +17,20 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// The warm processes of a master: at most one for each rendering that runs at the same time.
+/// A pool of Python processes that run stock Salt and are reused between pillar renderings. There
+/// is at most one process per concurrent rendering.
 pub(crate) struct Bridges {
     config: BridgeConfig,
     clock: Arc<dyn Clock>,
     idle: Mutex<Vec<Bridge>>,
 }
 
-/// Answers Salt during one rendering.
+/// An adapter that passes Salt's function calls and log messages from Python to the current
+/// rendering.
 struct Answers<'a>(&'a dyn Host);
 
-/// A process outlives revisions, so it gets the files of none.
+/// A file tree that refuses all reads. A Python process outlives revisions of the pillar tree, so
+/// it gets no access to their files.
 struct NoFiles;
 
 impl Bridges {
@@ -45,6 +48,10 @@ impl Bridges {
         Bridge::new(settings, self.clock.clone())
     }
 
+    /// Sends `request` for `minion` to an idle Python process, or to a new one, and returns the
+    /// response. `host` handles the calls that Python makes in the meantime.
+    ///
+    /// Fails if the bridge is disabled or the request fails.
     pub(crate) fn request(
         &self,
         host: &dyn Host,
@@ -58,18 +65,21 @@ impl Bridges {
         let idle = || self.idle.lock();
         let mut bridge = idle().pop().unwrap_or_else(|| self.new_bridge());
         if !matches!(request, Request::Lacks { .. }) {
-            // What a module has kept in `__context__` may be from a rendering of yesterday.
+            // Data that a module has stored in `__context__` may be from a much older rendering.
             bridge.forget_minion();
         }
 
-        let own = from_json(&self.config.options.clone().into(), false);
-        let options = map_of(pairs(&own).into_iter().chain(pairs(&minion.options)));
-        let answer = bridge.request(&Minion { options, ..minion.clone() }, request, &Answers(host));
+        // Merge the options of the request over the configured ones.
+        let configured = from_json(&self.config.options.clone().into(), false);
+        let options = map_of(pairs(&configured).into_iter().chain(pairs(&minion.options)));
+        let response =
+            bridge.request(&Minion { options, ..minion.clone() }, request, &Answers(host));
         idle().push(bridge);
-        answer.map_err(|error| error.to_string())
+        response.map_err(|error| error.to_string())
     }
 
-    /// What `master_tops` adds to the minion's top file: SLS by environment.
+    /// Runs the `master_tops` modules for `minion`. Returns the SLS names that they add to its top
+    /// file, by environment.
     pub(crate) fn tops(
         &self,
         host: &dyn Host,
@@ -77,14 +87,14 @@ impl Bridges {
     ) -> Result<BTreeMap<String, Vec<String>>, String> {
         let mut tops = BTreeMap::<String, Vec<String>>::new();
         for (name, arguments) in &self.config.tops {
-            let answer =
-                self.request(host, minion, &Request::Top { name, arguments }).and_then(|answer| {
-                    serde_json::from_value::<Option<BTreeMap<String, Vec<String>>>>(answer)
+            let response = self.request(host, minion, &Request::Top { name, arguments }).and_then(
+                |response| {
+                    serde_json::from_value::<Option<BTreeMap<String, Vec<String>>>>(response)
                         .map_err(|error| error.to_string())
-                });
-            for (environment, sls) in
-                answer.map_err(|cause| format!("{name}: {cause}"))?.unwrap_or_default()
-            {
+                },
+            );
+            let top = response.map_err(|reason| format!("{name}: {reason}"))?.unwrap_or_default();
+            for (environment, sls) in top {
                 tops.entry(environment).or_default().extend(sls);
             }
         }

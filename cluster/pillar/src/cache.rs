@@ -1,8 +1,7 @@
-//! The last pillars of each minion, with what was read to make it.
+//! Caches the latest pillars of each minion, with a record of what was read to render them.
 //!
-//! **Invariants.** Nothing is ever invalidated: an entry is compared with the present each time
-//! that it is used. So a push costs a rendering only for those minions that read a file which it
-//! changed.
+//! Entries are never invalidated. Instead, each use compares an entry with the current inputs and
+//! files. After a push, only the minions whose pillar read a changed file need a new rendering.
 
 use crate::error::Unrendered;
 use crate::snapshot::{Revisions, Snapshot};
@@ -14,57 +13,67 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// Bytes of all entries: 10,000 pillars of the usual size.
+/// The maximum total size of the cache, in bytes. This holds 10,000 pillars of typical size.
 const CACHE_BYTES_MAX: usize = 256 << 20;
 
-/// Entries of one minion: its jobs fetch their parts side by side, while targets and pushes ask for
-/// other revisions.
+/// The maximum number of cache entries per minion. A minion needs several, because its jobs fetch
+/// their pillars concurrently while targeting and push checks use other revisions.
 const OF_MINION_MAX: usize = 8;
 
-/// For how long an entry stays beside a newer one of its minion: longer than a transfer takes.
+/// The age at which an entry is dropped when a newer one is added for the same minion. It is longer
+/// than the transfer of a pillar to the minion takes.
 const SUPERSEDED_FOR: Duration = Duration::from_secs(300);
 
-/// What it takes to remember that a file was read, in bytes, beyond its path.
+/// The estimated memory for recording one file read, in bytes, not counting the path.
 const READ_BYTES: usize = 128;
 
-/// What a rendering has looked at, beyond what it was given.
+/// The files and other data that a pillar rendering has read. They determine whether the cached
+/// result is still valid.
 #[derive(Default)]
 pub(crate) struct Reads {
-    /// By environment and path. That a file is absent counts too.
+    /// The git object id of each file that was read, by environment and path. `None` records that
+    /// the file did not exist.
     pub files: BTreeMap<(String, String), Option<ObjectId>>,
-    /// Digests of the lists of files, by environment.
+    /// The digest of each environment's file list, if the rendering has listed its files.
     pub lists: BTreeMap<String, blake3::Hash>,
-    /// Whether it asked something whose changes cannot be known: a clock, a command, a server, the
-    /// mine.
+    /// Whether the rendering used a source whose changes cannot be tracked: a clock, a command, a
+    /// server or the mine.
     pub volatile: bool,
 }
 
+/// Returns a digest of a list of file paths.
 pub(crate) fn digest_of(paths: &[String]) -> blake3::Hash {
     blake3::hash(paths.join("\0").as_bytes())
 }
 
-/// A [`saltern_wire::pillar::Pillar`], encoded.
+/// An encoded [`saltern_wire::pillar::Pillar`] with its digest.
 pub(crate) struct Rendered {
     pub encoded: Zeroizing<Vec<u8>>,
     pub digest: blake3::Hash,
 }
 
-/// What came of one rendering.
+/// The cached result of one pillar rendering.
 pub(crate) struct Entry {
-    /// An error is kept for the request that met it, whose caller may have left meanwhile.
+    /// The pillar or the error. An error is cached only for the request that caused it, because the
+    /// caller may have timed out and will retry.
     pub result: Result<Arc<Rendered>, Unrendered>,
-    /// A digest of what the rendering was given.
+    /// A digest of the rendering's inputs, such as the minion's grains.
     pub inputs: blake3::Hash,
+    /// The revision of each pillar environment that was rendered.
     pub revisions: Revisions,
     pub reads: Reads,
-    /// The request of the minion that it was made for.
+    /// The id of the minion's request that caused the rendering, if any.
     pub asked: Option<u64>,
-    /// When it was made, by the monotonic clock.
+    /// The time of the rendering, on the monotonic clock.
     pub made: Duration,
 }
 
 impl Entry {
-    /// Whether `snapshot` would give the same answers.
+    /// Returns whether this entry is still valid for the pillar files in `snapshot`.
+    ///
+    /// An entry is valid for the revisions that it was rendered from. A successful entry is also
+    /// valid for other revisions of the same environments, if every file and file list that it read
+    /// is unchanged.
     pub(crate) fn holds_at(&self, snapshot: &Snapshot) -> bool {
         let Reads { files, lists, .. } = &self.reads;
         self.revisions == snapshot.revisions
@@ -78,52 +87,54 @@ impl Entry {
                 })
     }
 
+    /// Estimates the memory that this entry uses, in bytes.
     fn bytes(&self) -> usize {
-        let own = self
-            .result
-            .as_ref()
-            .map_or_else(|error| error.cause().len(), |pillar| pillar.encoded.len());
-
-        own + self
-            .reads
-            .files
-            .keys()
-            .map(|(environment, path)| environment.len() + path.len() + READ_BYTES)
-            .sum::<usize>()
+        let result_bytes = match &self.result {
+            Ok(pillar) => pillar.encoded.len(),
+            Err(error) => error.cause().len(),
+        };
+        let paths = self.reads.files.keys();
+        let read_bytes: usize =
+            paths.map(|(environment, path)| environment.len() + path.len() + READ_BYTES).sum();
+        result_bytes + read_bytes
     }
 }
 
-/// The oldest entry goes first.
+/// A size-limited cache of rendered pillars. When it is full, the oldest entry is evicted first.
 #[derive(Default)]
 pub(crate) struct Cache {
-    /// The newest first, and never none.
+    /// The entries of each minion, newest first. No list is empty.
     entries: BTreeMap<MinionId, VecDeque<Arc<Entry>>>,
     bytes: usize,
 }
 
 impl Cache {
-    /// The newest first.
+    /// Returns the cached entries of `minion`, newest first.
     pub(crate) fn get(&self, minion: &MinionId) -> VecDeque<Arc<Entry>> {
         self.entries.get(minion).cloned().unwrap_or_default()
     }
 
+    /// Adds `entry` as the newest of `minion`, and evicts old entries to stay within the limits.
     pub(crate) fn put(&mut self, minion: &MinionId, entry: Entry) {
-        let own = self.entries.entry(minion.clone()).or_default();
-        let kept = own
+        let minion_entries = self.entries.entry(minion.clone()).or_default();
+        let retained = minion_entries
             .iter()
             .take(OF_MINION_MAX - 1)
             .take_while(|old| entry.made < old.made + SUPERSEDED_FOR)
             .count();
-        self.bytes -= own.drain(kept..).map(|old| old.bytes()).sum::<usize>();
+        self.bytes -= minion_entries.drain(retained..).map(|old| old.bytes()).sum::<usize>();
         self.bytes += entry.bytes();
-        own.push_front(Arc::new(entry));
+        minion_entries.push_front(Arc::new(entry));
 
+        // Evict the oldest entries of all minions until the cache fits.
         while self.bytes > CACHE_BYTES_MAX
-            && let Some((minion, own)) =
-                self.entries.iter_mut().min_by_key(|(_, own)| own.back().map(|entry| entry.made))
+            && let Some((minion, minion_entries)) = self
+                .entries
+                .iter_mut()
+                .min_by_key(|(_, minion_entries)| minion_entries.back().map(|entry| entry.made))
         {
-            self.bytes -= own.pop_back().map_or(0, |entry| entry.bytes());
-            if own.is_empty() {
+            self.bytes -= minion_entries.pop_back().map_or(0, |entry| entry.bytes());
+            if minion_entries.is_empty() {
                 let minion = minion.clone();
                 self.entries.remove(&minion);
             }
@@ -135,8 +146,8 @@ impl Cache {
 mod tests {
     use super::*;
 
-    /// Returns an entry of 10 bytes that was made at `made`.
-    fn entry(made: Duration) -> Entry {
+    /// Returns an entry of 10 bytes with the creation time `created_at`.
+    fn entry(created_at: Duration) -> Entry {
         let encoded = vec![0; 10];
         let rendered = Rendered { digest: blake3::hash(&encoded), encoded: encoded.into() };
         Entry {
@@ -145,7 +156,7 @@ mod tests {
             revisions: Revisions::new(),
             reads: Reads::default(),
             asked: None,
-            made,
+            made: created_at,
         }
     }
 

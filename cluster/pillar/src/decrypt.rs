@@ -1,4 +1,5 @@
-//! gpg and sops, by their programs. A ciphertext is decrypted once, not once for every minion.
+//! Decrypts pillar data by running `gpg` and `sops`. Results are cached, so a ciphertext is
+//! decrypted once rather than once per minion.
 
 use crate::programs::Programs;
 use parking_lot::Mutex;
@@ -8,25 +9,27 @@ use std::path::PathBuf;
 use tokio::process::Command;
 use zeroize::Zeroizing;
 
-/// Bytes of plain text that are kept. Beyond that, all are forgotten.
+/// The maximum size of the cached plaintexts, in bytes. The cache is cleared when it grows beyond
+/// this.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 
-/// What an entry takes beyond its text, in bytes.
+/// The estimated memory of a cache entry, in bytes, not counting its plaintext.
 const ENTRY_BYTES: usize = 128;
 
-/// The file with the identities of age, within `gpg_keydir`.
+/// The name of the file in `gpg_keydir` that holds the private keys for age encryption.
 const AGE_KEYS: &str = "age.txt";
 
-/// All that sops gets of the master's environment without `pillar_host_access`: no credentials for
-/// any server.
+/// The only environment variables that sops inherits from the master unless `pillar_host_access` is
+/// set. None of them holds credentials for a server.
 const SOPS_INHERITS: [&str; 5] =
     ["PATH", "HOME", "XDG_CONFIG_HOME", "SOPS_AGE_KEY", "SOPS_AGE_KEY_FILE"];
 
+/// A decrypter that runs `gpg` or `sops` and caches the plaintexts.
 pub(crate) struct Decrypter {
     programs: Programs,
     keydir: PathBuf,
     host_access: bool,
-    /// By the digest of the ciphertext.
+    /// The cached plaintexts, by the digest of their ciphertext.
     plain: Mutex<BTreeMap<[u8; 32], Zeroizing<Vec<u8>>>>,
 }
 
@@ -35,10 +38,10 @@ impl Decrypter {
         Self { programs, keydir, host_access, plain: Mutex::default() }
     }
 
+    /// Returns the plaintext of `ciphertext`, from the cache or by piping it through `command`.
     fn decrypt(&self, command: &mut Command, ciphertext: &str) -> Result<Vec<u8>, String> {
-        let kept = || self.plain.lock();
         let digest = *blake3::hash(ciphertext.as_bytes()).as_bytes();
-        if let Some(plain) = kept().get(&digest) {
+        if let Some(plain) = self.plain.lock().get(&digest) {
             return Ok(plain.to_vec());
         }
 
@@ -47,12 +50,12 @@ impl Decrypter {
         let plain = plain.map_err(|cause| {
             format!("{cause}; every master needs the key in {}", self.keydir.display())
         })?;
-        let mut kept = kept();
-        if kept.values().map(|text| text.len() + ENTRY_BYTES).sum::<usize>() > KEPT_BYTES_MAX {
-            kept.clear();
-        }
 
-        kept.insert(digest, plain.clone().into());
+        let mut cache = self.plain.lock();
+        if cache.values().map(|text| text.len() + ENTRY_BYTES).sum::<usize>() > KEPT_BYTES_MAX {
+            cache.clear();
+        }
+        cache.insert(digest, plain.clone().into());
         Ok(plain)
     }
 }
@@ -74,10 +77,10 @@ impl Decrypt for Decrypter {
         }
 
         sops.args(["--decrypt", "--input-type", "yaml", "--output-type", "yaml", "/dev/stdin"]);
-        sops.envs(
-            Some(("SOPS_AGE_KEY_FILE", self.keydir.join(AGE_KEYS)))
-                .filter(|(_, path)| path.exists()),
-        );
+        let age_keys = self.keydir.join(AGE_KEYS);
+        if age_keys.exists() {
+            sops.env("SOPS_AGE_KEY_FILE", age_keys);
+        }
         self.decrypt(&mut sops, file)
     }
 }

@@ -1,4 +1,4 @@
-//! Why there is no pillar, and how much of that a reader may know.
+//! The errors of pillar rendering, and how much of an error each kind of reader may see.
 
 use saltern_consensus::pki::secrets::SecretError;
 use saltern_fileserver::Unavailable;
@@ -9,29 +9,31 @@ use saltern_wire::MinionId;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use serde::{Deserialize, Serialize};
 
-/// Bytes that are shown of each end of a long message.
+/// The number of bytes that are kept at each end of a long error message.
 const SHOWN_BYTES: usize = 500;
 
-/// Why there is no pillar. No text holds a secret.
+/// The reason why a pillar could not be rendered. Secrets are masked in all of its messages.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Unrendered {
-    /// This master cannot now; it may later, or another one may.
+    /// A temporary failure of this master. A retry, here or on another master, may succeed.
     Later(String),
-    /// The pillar or the request is wrong.
+    /// An error in the pillar or in the request, which a retry does not fix.
     Broken {
-        /// For admins. It may quote a value that is meant for another minion.
+        /// The full message, for admins. It may quote a value that is meant for another minion.
         cause: String,
-        /// For all others, if they may not read the cause.
+        /// The location of the error, such as a file and line. Readers who may not see `cause` get
+        /// only this.
         place: Option<String>,
-        /// Whether minions, and the readers of their returns, may read the cause.
+        /// Whether minions, and users who read their returns, may see `cause`.
         is_public: bool,
     },
 }
 
-/// What a template or program said, in one short line. It is masked first: a part of a secret would
-/// not be found.
-pub(crate) fn shown(said: &str, secrets: &Secrets) -> String {
-    let mut text = secrets.mask(said);
+/// Turns an error message of a template or program into one short line with its secrets masked.
+///
+/// Masking comes before shortening, because a secret that was cut in two would not be recognized.
+pub(crate) fn shown(message: &str, secrets: &Secrets) -> String {
+    let mut text = secrets.mask(message);
     if text.len() > 2 * SHOWN_BYTES {
         text.replace_range(
             text.floor_char_boundary(SHOWN_BYTES)
@@ -58,16 +60,19 @@ fn quotes_no_values(kind: ErrorKind) -> bool {
 }
 
 impl Unrendered {
-    /// An error that every reader may know.
+    /// Creates a permanent error whose message every reader may see.
     pub(crate) fn plainly(cause: impl Into<String>) -> Self {
         Self::Broken { cause: cause.into(), place: None, is_public: true }
     }
 
-    /// The error of a source beside the tree.
+    /// Creates the error for a source outside the pillar tree, such as an `ext_pillar`. Only admins
+    /// may see its message.
     pub(crate) fn of_source(place: &str, cause: &str, secrets: &Secrets) -> Self {
         Self::Broken { cause: shown(cause, secrets), place: Some(place.into()), is_public: false }
     }
 
+    /// Creates the error for a template that failed. Its message is public only if this kind of
+    /// error never quotes values.
     pub(crate) fn of_template(error: &saltern_sls::Error, secrets: &Secrets) -> Self {
         let is_public = quotes_no_values(error.kind);
         let place =
@@ -75,13 +80,14 @@ impl Unrendered {
         Self::Broken { cause: shown(&error.to_string(), secrets), place, is_public }
     }
 
-    /// What admins read.
+    /// Returns the full message, which only admins may see.
     pub(crate) fn cause(&self) -> &str {
         let (Self::Later(cause) | Self::Broken { cause, .. }) = self;
         cause
     }
 
-    /// What all others read.
+    /// Returns the message for minions and for users who are not admins. A private reason is
+    /// replaced by the location of the error.
     pub(crate) fn public(&self, minion: &MinionId) -> String {
         match self {
             Self::Broken { place: Some(_), is_public: false, .. } => self.without_cause(minion),
@@ -89,8 +95,11 @@ impl Unrendered {
         }
     }
 
-    /// What the author of a template reads who is no admin. An author can put a value into any
-    /// cause, also into a public one.
+    /// Returns the message for a template author who is not an admin: only the location of the
+    /// error.
+    ///
+    /// Even a public reason is withheld, because an author can make any error quote a value. A
+    /// temporary failure is returned in full.
     pub(crate) fn without_cause(&self, minion: &MinionId) -> String {
         match self {
             Self::Broken { place: Some(place), .. } => {
@@ -101,7 +110,8 @@ impl Unrendered {
         }
     }
 
-    /// A failure of the API with this message.
+    /// Creates an API error with `message`. Its code is `Busy` for a temporary failure and
+    /// `Conflict` otherwise.
     pub(crate) fn failure(&self, message: String) -> ApiError {
         ApiError::new(
             if matches!(self, Self::Later(_)) {

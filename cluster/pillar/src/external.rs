@@ -1,7 +1,7 @@
-//! `ext_pillar`: commands, HTTP, and the key-value store of Vault.
+//! Reads `ext_pillar` sources: commands, HTTP, Vault's key-value store and Salt's Python modules.
 //!
-//! **Invariants.** A source that fails is an error, where Salt logs it and goes on without its
-//! data.
+//! A source that fails makes the pillar fail. Salt would log the error and continue without the
+//! source's data.
 
 use crate::host::Host;
 use crate::programs::shell;
@@ -16,28 +16,33 @@ use saltern_wire::pillar::LABELS_GRAIN;
 /// The bytes that are percent-encoded when a value is inserted into a URL.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
-/// What one source has for the host's minion: a map. `so_far` is the pillar before it.
+/// Reads the data that one `ext_pillar` source has for the minion being rendered. `pillar` is the
+/// data merged before this source.
+///
+/// Returns a map, or none if the source has no data. Fails if the source fails or returns anything
+/// else.
 pub(crate) fn read(
     host: &Host,
     External { name, source }: &External,
-    so_far: &Value,
+    pillar: &Value,
 ) -> Result<Value, String> {
     let id = host.inputs.minion.as_str();
     let data = match source {
-        // An id has no character that a shell looks at, but a program may take it for an option.
+        // A minion id contains no shell metacharacters, but a program may mistake it for an option.
         Source::Command(_) if id.starts_with('-') => {
             return Err(format!("the id {id} would be read as an option"));
         }
-        Source::Command(line) => parse(
-            name,
-            &host.wait_for(|programs| programs.stdout(&mut shell(&line.replace("%s", id)), &[]))?,
-        )?,
+        Source::Command(line) => {
+            let output = host
+                .wait_for(|programs| programs.stdout(&mut shell(&line.replace("%s", id)), &[]))?;
+            parse(name, &output)?
+        }
         Source::Http(http) => parse(name, &download(host, http)?)?,
-        Source::Vault(path) => from_vault(host, path, so_far)?,
-        Source::Module(arguments) => from_json(
-            &host.ask_salt(&host.minion(so_far), &Request::ExtPillar { name, arguments })?,
-            false,
-        ),
+        Source::Vault(path) => from_vault(host, path, pillar)?,
+        Source::Module(arguments) => {
+            let request = Request::ExtPillar { name, arguments };
+            from_json(&host.ask_salt(&host.minion(pillar), &request)?, false)
+        }
     };
 
     if data.kind() == ValueKind::Map || data.is_none() {
@@ -47,21 +52,24 @@ pub(crate) fn read(
     }
 }
 
-/// Describes the sources whose URL a minion can choose by inventing a grain.
+/// Returns a warning for each unverified grain in the URL of an HTTP source. A minion could forge
+/// such a grain to get another minion's data.
 pub(crate) fn exposed(sources: &[External]) -> Vec<String> {
-    let mut places = Vec::new();
+    let mut warnings = Vec::new();
     for (number, External { name, source }) in (1..).zip(sources) {
         let Source::Http(Http { url, with_grains: true, .. }) = source else { continue };
-        let is_proven = |grain: &str| matches!(grain.split(':').next(), Some("id" | LABELS_GRAIN));
-        for grain in names_in(url, ['<', '>']).filter(|grain| !is_proven(grain)) {
-            places.push(format!(
+        let is_verified =
+            |grain: &str| matches!(grain.split(':').next(), Some("id" | LABELS_GRAIN));
+        for grain in names_in(url, ['<', '>']).filter(|grain| !is_verified(grain)) {
+            warnings.push(format!(
                 "ext_pillar {number} ({name}): 'grains.{grain}' decides who gets which URL"
             ));
         }
     }
-    places
+    warnings
 }
 
+/// Parses a source's output as JSON if its `name` ends with `_json`, and as YAML otherwise.
 fn parse(name: &str, bytes: &[u8]) -> Result<Value, String> {
     if name.ends_with("_json") {
         return Ok(from_json(
@@ -74,6 +82,8 @@ fn parse(name: &str, bytes: &[u8]) -> Result<Value, String> {
         .map_err(|error| error.to_string())
 }
 
+/// Fetches the URL of an HTTP source. `%s` in the URL is replaced by the minion id and, with
+/// `with_grains`, `<name>` by a grain. Fails unless the status is 200.
 fn download(host: &Host, http: &Http) -> Result<Vec<u8>, String> {
     let mut url = http.url.replace("%s", host.inputs.minion.as_str());
     if http.with_grains {
@@ -96,18 +106,22 @@ fn download(host: &Host, http: &Http) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Replaces each name in `brackets` by its value, as one segment of a URL.
+/// Replaces each placeholder between `open` and `close` in `pattern` with its percent-encoded value
+/// from `lookup`.
+///
+/// Fails unless each value is a scalar that forms a single path segment, so that a value cannot
+/// lead to another path.
 fn fill(
     mut pattern: &str,
     [open, close]: [char; 2],
-    value: impl Fn(&str) -> Option<Value>,
+    lookup: impl Fn(&str) -> Option<Value>,
 ) -> Result<String, String> {
     let mut filled = String::new();
-    while let Some((before, (name, rest))) =
-        pattern.split_once(open).and_then(|(a, b)| Some((a, b.split_once(close)?)))
+    while let Some((before, after_open)) = pattern.split_once(open)
+        && let Some((name, rest)) = after_open.split_once(close)
     {
         let value =
-            value(name).filter(|value| value.as_object().is_none()).map(|value| text(&value));
+            lookup(name).filter(|value| value.as_object().is_none()).map(|value| text(&value));
         let value =
             value.filter(|value| !value.trim_matches('.').is_empty() && !value.contains('/'));
         let value = value.ok_or_else(|| {
@@ -121,10 +135,12 @@ fn fill(
     Ok(filled + pattern)
 }
 
+/// Reads the data at `path` from Vault's key-value store, and nests it under `nesting_key` if that
+/// is set. `pillar` is the data merged before this source.
 fn from_vault(
     host: &Host,
     VaultPath { path, nesting_key }: &VaultPath,
-    so_far: &Value,
+    pillar: &Value,
 ) -> Result<Value, String> {
     let vault = host
         .master
@@ -133,31 +149,36 @@ fn from_vault(
         .as_ref()
         .ok_or("the master's configuration lacks the key `vault`")?;
 
+    // The path may contain `{minion}` and `{pillar[key]}`.
     let path = fill(path.trim_start_matches("path=").trim_matches('/'), ['{', '}'], |name| {
         match name.strip_prefix("pillar[") {
-            Some(key) => find(so_far, &key.trim_end_matches(']').into(), "]["),
+            Some(key) => find(pillar, &key.trim_end_matches(']').into(), "]["),
             None => (name == "minion").then(|| host.inputs.minion.as_str().into()),
         }
     })?;
 
+    // Look up the store that contains the path. Version 2 of the key-value store needs `data/`
+    // after the mount point, and nests its response in another `data`.
     let mount = ask_vault(host, vault, &format!("sys/internal/ui/mounts/{path}"))?;
     let prefix =
         mount["path"].as_str().ok_or_else(|| format!("{} has no store at {path}", vault.url))?;
-    let data = match path.strip_prefix(prefix).filter(|_| mount["options"]["version"] == "2") {
-        Some(rest) => ask_vault(
-            host,
-            vault,
-            &format!("{prefix}data/{}", rest.strip_prefix("data/").unwrap_or(rest)),
-        )?["data"]
-            .clone(),
-        None => ask_vault(host, vault, &path)?,
+    let data = match path.strip_prefix(prefix) {
+        Some(rest) if mount["options"]["version"] == "2" => {
+            let rest = rest.strip_prefix("data/").unwrap_or(rest);
+            ask_vault(host, vault, &format!("{prefix}data/{rest}"))?["data"].clone()
+        }
+        _ => ask_vault(host, vault, &path)?,
     };
 
-    let nesting_key = nesting_key.as_deref().filter(|_| !data.is_null());
-    Ok(nesting_key.into_iter().fold(from_json(&data, false), |data, key| map_of([(key, data)])))
+    let value = from_json(&data, false);
+    match nesting_key.as_deref() {
+        Some(key) if !data.is_null() => Ok(map_of([(key, value)])),
+        _ => Ok(value),
+    }
 }
 
-/// The `data` of an answer; null if Vault says that there is nothing at this path.
+/// Sends a GET request for `path` to Vault and returns the `data` field of the response. Returns
+/// null if Vault has nothing at this path.
 fn ask_vault(host: &Host, vault: &Vault, path: &str) -> Result<Json, String> {
     let token = secrets::read(host.master.tables(), &host.master.ring, &vault.token_secret)
         .map_err(|error| error.to_string())?;
@@ -171,15 +192,16 @@ fn ask_vault(host: &Host, vault: &Vault, path: &str) -> Result<Json, String> {
     );
 
     options.extend(vault.verify.iter().map(|file| ("cacert", file.clone())));
+
     let (status, body) = host.wait_for(|programs| programs.get(&options))?;
-    let answer: Json = serde_json::from_slice(&body).unwrap_or_default();
+    let response: Json = serde_json::from_slice(&body).unwrap_or_default();
     match status {
-        200 | 404 if answer.is_object() && answer["errors"][0].is_null() => {
-            Ok(answer["data"].clone())
+        200 | 404 if response.is_object() && response["errors"][0].is_null() => {
+            Ok(response["data"].clone())
         }
         _ => Err(format!(
             "Vault answered {path} with status {status}: {}",
-            answer["errors"][0].as_str().unwrap_or("no cause").trim()
+            response["errors"][0].as_str().unwrap_or("no cause").trim()
         )),
     }
 }
@@ -210,8 +232,11 @@ mod tests {
         let http = json!({"url": "https://cmdb/<id>/<labels:site>/<role>", "with_grains": true});
         let source = serde_json::from_value(json!({"http_json": http})).unwrap();
 
-        let places = exposed(&[source]);
+        let warnings = exposed(&[source]);
 
-        assert_eq!(places, ["ext_pillar 1 (http_json): 'grains.role' decides who gets which URL"]);
+        assert_eq!(
+            warnings,
+            ["ext_pillar 1 (http_json): 'grains.role' decides who gets which URL"]
+        );
     }
 }

@@ -1,8 +1,9 @@
-//! The handle through which the rest of a master uses pillar, and the bounds on rendering.
+//! The handle through which the rest of a master renders pillars, and the limits on concurrent
+//! renderings.
 //!
-//! **Invariants.** A minion has one rendering at a time, so it cannot take the turns of others. A
-//! rendering keeps its place until it ends, also if its caller has left: the caller's next attempt
-//! finds the result in the cache.
+//! Each minion has at most one rendering at a time, so a single minion cannot starve the others. A
+//! rendering holds its permits until it finishes, even if its caller has given up. The caller's
+//! next attempt then finds the result in the cache.
 
 use crate::cache::Rendered;
 use crate::error::Unrendered;
@@ -24,39 +25,50 @@ use std::sync::atomic::Ordering;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// The name of the threads that wait for workers and merge sources. They hold nothing of the truth
-/// and parse what servers wrote, so a panic in one must fail that pillar and not end the master.
+/// The name of the threads that render pillars, by waiting for worker processes and merging
+/// sources.
+///
+/// These threads parse data from external servers and hold no replicated state. A panic in such a
+/// thread must therefore fail only that pillar, and not stop the master.
 pub const RENDER_THREAD: &str = "pillar";
 
-/// Stack of such a thread, in bytes: aliases let YAML nest 10,000 deep. The C library reuses stacks
-/// of up to 40 MiB.
+/// The stack size of a rendering thread, in bytes. YAML aliases can nest values 10,000 levels deep.
+/// The size stays below 40 MiB, up to which the C library reuses stacks.
 const STACK_BYTES: usize = 32 << 20;
 
-/// Renderings at one time, each with a thread. Beyond [`TURNS_MAX`] they wait for external sources.
+/// The maximum number of concurrent renderings, each on its own thread. At most
+/// `ACTIVE_RENDERINGS_MAX` of them compute at a time, while the others wait for external sources.
 pub(crate) const RENDERINGS_MAX: usize = 64;
 
-/// Renderings that have a [`Turn`], and so the number of workers. Also that of looks into the
-/// cache.
+/// The maximum number of renderings that compute at a time, each holding a permit. This is also
+/// the number of worker processes, and the limit on concurrent cache lookups.
 pub(crate) const TURNS_MAX: usize = 8;
 
-/// Renderings for all pushes and doctors together, which outlast them if a template is slow. The
-/// other turns stay with minions.
+/// The maximum number of concurrent renderings for all push checks and `doctor` runs together. With
+/// a slow template, these renderings outlast their requests. The limit keeps the other half of the
+/// workers free for minions.
 pub(crate) const CHECKS_MAX: usize = TURNS_MAX / 2;
 
-/// Renders pillars. Cloning is cheap, and it costs nothing until one is asked for.
+/// The handle for rendering pillars on this master. It is cheap to clone, and starts no thread or
+/// process until a pillar is requested.
 #[derive(Clone)]
 pub struct Pillars {
     pub(crate) master: Arc<Master>,
+    /// The permits for renderings that check a push or serve `doctor`.
     pub(crate) checks: Arc<Semaphore>,
+    /// The permits for rendering threads.
     threads: Arc<Semaphore>,
+    /// The permits for renderings that are computing rather than waiting.
     turns: Arc<Semaphore>,
+    /// The permits for cache lookups.
     lookups: Arc<Semaphore>,
-    /// One turn for each minion whose pillar is being asked for.
+    /// A semaphore with one permit for each minion whose pillar is currently requested.
     own_turns: Arc<Mutex<BTreeMap<MinionId, Arc<Semaphore>>>>,
 }
 
 impl Pillars {
-    /// Call it within the runtime that is to wait for programs.
+    /// Creates the handle. Must be called inside the Tokio runtime that should run external
+    /// programs such as `gpg` and `curl`.
     pub fn new(config: PillarConfig, files: Files, ring: Arc<Keyring>, io: Io) -> Self {
         let master = Arc::new(Master::new(config, files, ring, io, Programs(Handle::current())));
         let [threads, turns, lookups] =
@@ -71,22 +83,23 @@ impl Pillars {
         }
     }
 
-    /// How often this master has rendered a pillar rather than found it in its cache.
+    /// Returns how many pillars this master has rendered, not counting cache hits.
     pub fn renderings(&self) -> u64 {
         self.master.renderings.load(Ordering::Relaxed)
     }
 
-    /// Equal on masters that render alike.
+    /// Returns a digest of the pillar settings. Masters with the same digest render pillars the
+    /// same way.
     pub fn settings_digest(&self) -> String {
         self.master.config.digest()
     }
 
-    /// What is wrong with the syntax of an SLS of either tree; only its place if it is
-    /// `confidential`. It blocks.
+    /// Checks the syntax of a state or pillar SLS file, blocking until a worker has parsed it.
     ///
-    /// # Errors
+    /// Returns the error message, or `None` if the syntax is valid. If `confidential` is set, the
+    /// message gives only the location and quotes nothing from the file.
     ///
-    /// If this master cannot tell now.
+    /// Fails if this master cannot run the check right now.
     pub fn syntax_error(
         &self,
         path: &str,
@@ -96,7 +109,8 @@ impl Pillars {
         match self.master.workers.check_syntax(path, content) {
             Ok(()) => Ok(None),
             Err(Unrendered::Later(cause)) => Err(std::io::Error::other(cause)),
-            // Without a line it is no error of the parser, but the end of its worker.
+            // A location without a line number means that the worker died, not that the parser
+            // found an error.
             Err(Unrendered::Broken { cause, place: Some(place), .. }) if place == path => {
                 Ok(Some(format!("{cause}; or exempt it by sls_check_ignore")))
             }
@@ -107,11 +121,13 @@ impl Pillars {
         }
     }
 
-    /// The current revisions, which are on this disk.
+    /// Returns the current revision of each pillar environment, once their files are on this
+    /// master's disk.
     pub(crate) async fn current(&self) -> Result<Revisions, Unrendered> {
         self.require(self.master.tables().revisions().pillar).await
     }
 
+    /// Makes sure that the files of `revisions` are on this master's disk, and returns `revisions`.
     pub(crate) async fn require(&self, revisions: Revisions) -> Result<Revisions, Unrendered> {
         for revision in revisions.values() {
             self.master.files.require(TreeKind::Pillar, *revision).await?;
@@ -119,30 +135,37 @@ impl Pillars {
         Ok(revisions)
     }
 
-    /// The pillar for the request `asked`. What the cache has does not wait for the renderings of
-    /// others.
+    /// Returns the pillar for the minion's request `request_id`, from the cache or by rendering it.
+    /// A cache hit does not wait for the renderings of other minions.
     pub(crate) async fn rendered(
         &self,
         order: Order,
-        asked: u64,
+        request_id: u64,
     ) -> Result<Arc<Rendered>, Unrendered> {
-        let own = self.own_turn(&order.minion).acquire_owned().await.ok();
-        match self.look_up(order.clone(), asked).await? {
+        let minion_permit = self.own_turn(&order.minion).acquire_owned().await.ok();
+        match self.look_up(order.clone(), request_id).await? {
             Some(found) => Ok(found),
-            None => self.queue(own, order, move |rendering| rendering.cached(Some(asked))).await,
+            None => {
+                self.queue(minion_permit, order, move |rendering| {
+                    rendering.cached(Some(request_id))
+                })
+                .await
+            }
         }
     }
 
-    /// Returns the pillar for the request `asked` if the cache has it.
+    /// Returns the pillar for the minion's request `request_id` if it is cached, and `None`
+    /// otherwise.
     pub(crate) async fn look_up(
         &self,
         order: Order,
-        asked: u64,
+        request_id: u64,
     ) -> Result<Option<Arc<Rendered>>, Unrendered> {
         let master = Arc::clone(&self.master);
         let lookup = Arc::clone(&self.lookups).acquire_owned().await.ok();
-        let look_up =
-            move || Rendering::prepare(&master, order, Turn::new(lookup))?.look_up(Some(asked));
+        let look_up = move || {
+            Rendering::prepare(&master, order, Turn::new(lookup))?.look_up(Some(request_id))
+        };
         self.master
             .files
             .consensus()
@@ -154,46 +177,51 @@ impl Pillars {
             .map_err(later)?
     }
 
-    /// Runs `work` on a thread of its own, when its turn has come, unless the caller has left by
-    /// then.
+    /// Runs `work` on its own thread, as soon as the limits on concurrent renderings allow. The
+    /// work is skipped if the caller has dropped this future by then.
     pub(crate) async fn with<T: Send + 'static>(
         &self,
         order: Order,
         work: impl FnOnce(Rendering) -> Result<T, Unrendered> + Send + 'static,
     ) -> Result<T, Unrendered> {
-        let own = self.own_turn(&order.minion).acquire_owned().await.ok();
-        let (caller, _waits) = oneshot::channel::<()>();
-        self.queue(own, order, move |rendering| {
+        let minion_permit = self.own_turn(&order.minion).acquire_owned().await.ok();
+        let (caller, _caller_alive) = oneshot::channel::<()>();
+        self.queue(minion_permit, order, move |rendering| {
             if caller.is_closed() { Err(later("its caller has left")) } else { work(rendering) }
         })
         .await
     }
 
+    /// Waits for the permits to render, then prepares a rendering of `order` and runs `work` with
+    /// it on a new thread. `minion_permit` is held until the work is done.
     async fn queue<T: Send + 'static>(
         &self,
-        own: Option<OwnedSemaphorePermit>,
+        minion_permit: Option<OwnedSemaphorePermit>,
         order: Order,
         work: impl FnOnce(Rendering) -> Result<T, Unrendered> + Send + 'static,
     ) -> Result<T, Unrendered> {
         if self.master.files.consensus().group().machine().disk_work().runtime().is_none() {
-            // The simulation, whose clocks belong to its one thread.
+            // The simulation has no runtime, and its clocks work only on its single thread. Run the
+            // work inline.
             return work(Rendering::prepare(&self.master, order, Turn::new(None))?);
         }
 
-        // What only waits does not keep a master from closing its tables.
+        // A weak reference lets the master close its tables while renderings are still queued.
         let master = Arc::downgrade(&self.master);
 
+        // Wait in a separate task, so that the rendering starts even if the caller gives up.
         let threads = Arc::clone(&self.threads);
-        let turns = Arc::clone(&self.turns);
-        let (finish, finished) = oneshot::channel();
+        let active = Arc::clone(&self.turns);
+        let (result_sender, result_receiver) = oneshot::channel();
         let start = self.master.programs.0.spawn(async move {
-            let places = (own, threads.acquire_owned().await);
-            let turn = Turn::new(turns.acquire_owned().await.ok());
+            let permits = (minion_permit, threads.acquire_owned().await);
+            let render_permit = Turn::new(active.acquire_owned().await.ok());
             let master = master.upgrade().ok_or_else(|| later("this master is stopping"))?;
             let render = move || {
-                let _places = places;
-                // The caller may have left.
-                let _ = finish.send(Rendering::prepare(&master, order, turn).and_then(work));
+                let _permits = permits;
+                // Sending fails if the caller has given up, which is fine.
+                let _ = result_sender
+                    .send(Rendering::prepare(&master, order, render_permit).and_then(work));
             };
 
             std::thread::Builder::new()
@@ -204,19 +232,23 @@ impl Pillars {
                 .map_err(later)
         });
 
+        // The sender is dropped without a result only if the thread panics.
         start.await.map_err(later)??;
-        finished.await.unwrap_or_else(|_| {
+        result_receiver.await.unwrap_or_else(|_| {
             Err(Unrendered::plainly("the renderer has crashed: see the master's log"))
         })
     }
 
+    /// Returns the semaphore that limits `minion` to one rendering at a time. Also removes the
+    /// semaphores that are no longer in use.
     fn own_turn(&self, minion: &MinionId) -> Arc<Semaphore> {
-        let mut turns = self.own_turns.lock();
-        turns.retain(|_, turn| Arc::strong_count(turn) > 1);
-        Arc::clone(turns.entry(minion.clone()).or_insert_with(|| Arc::new(Semaphore::new(1))))
+        let mut locks = self.own_turns.lock();
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        Arc::clone(locks.entry(minion.clone()).or_insert_with(|| Arc::new(Semaphore::new(1))))
     }
 }
 
+/// Creates a temporary error, after which the caller may retry.
 fn later(cause: impl ToString) -> Unrendered {
     Unrendered::Later(cause.to_string())
 }

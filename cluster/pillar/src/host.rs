@@ -1,7 +1,8 @@
-//! What the templates of one rendering see of the master, and the note of all that they looked at.
+//! Gives the templates of one pillar rendering access to the master, and records everything that
+//! they read.
 //!
-//! **It refuses** commands and files of the master without `pillar_host_access`: with them, the
-//! right to push pillar is the right to read the master's keys.
+//! Templates may run commands or read files on the master only if `pillar_host_access` is set. With
+//! that setting, anyone who may push pillar can also read the master's keys.
 
 use crate::cache::{Reads, digest_of};
 use crate::master::Master;
@@ -34,27 +35,32 @@ use std::sync::Arc;
 use tokio::process::Command;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Most bytes of one answer to `mine.get`: no larger message reaches a worker.
+/// The maximum size of one result of `mine.get`, in bytes. No larger message can be sent to a
+/// worker process.
 const MINE_BYTES_MAX: usize = 2 * PILLAR_BYTES_MAX;
 
-/// What a rendering is given.
+/// The inputs of one pillar rendering. Their digest is part of the cache key.
 #[derive(Serialize)]
 pub(crate) struct Inputs {
     pub minion: MinionId,
     pub grains: Map,
     pub labels: Labels,
+    /// The secrets that the minion may read, by name.
     pub secrets: BTreeMap<String, String>,
-    /// `pillarenv`.
+    /// The `pillarenv` of the request.
     pub environment: Option<String>,
-    /// Whether `environment` may only narrow the pillar. External sources then see the tree of all
-    /// environments.
+    /// Whether `environment` may only narrow the pillar. If so, external sources see the pillar of
+    /// all environments.
     pub only_narrows: bool,
-    /// `pillar=` of the job, if it may decide what the minion gets.
+    /// The job's `pillar=` argument, if it is trusted to influence what the minion gets. Empty
+    /// otherwise.
     pub given: Map,
-    /// The environments whose top file is not merged with that of `base`.
+    /// The environments whose top file is not merged with the top file of `base`.
     pub unmerged: Vec<String>,
 }
 
+/// The master's side of one pillar rendering. It serves the files and functions that templates
+/// request, and records what they read.
 pub(crate) struct Host {
     pub master: Arc<Master>,
     pub snapshot: Arc<Snapshot>,
@@ -62,31 +68,37 @@ pub(crate) struct Host {
     pub secrets: Secrets,
     pub reads: Mutex<Reads>,
     pub turn: Turn,
-    /// The place for a large pillar, once this rendering has one in memory.
+    /// The master's single permit for a large decoded pillar, held once this rendering has such a
+    /// pillar in memory.
     pub large_place: Mutex<Option<OwnedSemaphorePermit>>,
-    /// Pays for all calls of `mine.get` in this rendering. Their targets may come from grains.
+    /// The budget for target matching that all `mine.get` calls of this rendering share. It is
+    /// needed because their targets may come from the minion's grains.
     pub target_budget: Mutex<Budget>,
 }
 
 impl Host {
-    /// Notes that the result may change without notice.
+    /// Records that the pillar depends on data whose changes cannot be tracked, so that later jobs
+    /// do not take it from the cache.
     pub(crate) fn note_volatile(&self) {
         self.reads.lock().volatile = true;
     }
 
-    /// Runs the program of an external source, while other renderings go on.
+    /// Calls `run`, which waits for the program of an external source. Other renderings may use
+    /// this rendering's permit in the meantime.
     pub(crate) fn wait_for<T>(&self, run: impl FnOnce(&Programs) -> T) -> T {
         self.turn.yield_during(&self.master.programs.0, || run(&self.master.programs))
     }
 
-    /// The minion with `pillar`, and that of the job laid over it.
+    /// Returns the minion's data for Salt's Python code: its grains, its options, and `pillar` with
+    /// the job's `pillar=` argument merged over it.
     pub(crate) fn minion(&self, pillar: &data::Value) -> Minion {
         let [grains, options] =
             [self.inputs.grains.clone(), self.options()].map(|map| from_json(&map.into(), false));
         Minion { grains, pillar: self.with_given(pillar), options }
     }
 
-    /// The same for a worker.
+    /// Returns the data that a worker process needs to render for the minion. The job's `pillar=`
+    /// argument is merged over `pillar`.
     pub(crate) fn subject(&self, pillar: &data::Value) -> Subject {
         Subject {
             revisions: self.snapshot.revisions.clone(),
@@ -99,11 +111,12 @@ impl Host {
         }
     }
 
-    /// A copy of `pillar` with that of the job laid over it.
+    /// Returns a copy of `pillar` with the job's `pillar=` argument merged over it.
     pub(crate) fn with_given(&self, pillar: &data::Value) -> data::Value {
         pillar::with_given(pillar, &from_json(&self.inputs.given.clone().into(), false), false)
     }
 
+    /// Returns the `opts` that templates see: the configured options plus those of this rendering.
     fn options(&self) -> Map {
         let Self { master, inputs, .. } = self;
         let mut options = master.config.options.clone();
@@ -116,12 +129,14 @@ impl Host {
         options
     }
 
+    /// Sends `request` to stock Salt in a Python process, and marks the pillar as volatile.
     pub(crate) fn ask_salt(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, String> {
         self.note_volatile();
         self.master.bridges.request(self, minion, request)
     }
 
-    /// The same for code that a pillar file names.
+    /// Sends a request to stock Salt for code that a pillar file invokes. Fails unless
+    /// `pillar_host_access` is set.
     fn ask_salt_for_tree(&self, minion: &Minion, request: &Request<'_>) -> Result<Value, String> {
         if !self.master.config.host_access {
             return Err("Python would run on the master: set `pillar_host_access: \
@@ -131,14 +146,17 @@ impl Host {
         self.ask_salt(minion, request)
     }
 
+    /// Returns whether calls of the execution function `function` are passed to stock Salt.
     fn is_bridged(&self, function: &str) -> bool {
         self.master.config.bridge.enabled
             && !HOST_FUNCTIONS.contains(&function)
             && !needs_daemons(function)
     }
 
-    /// Whether Salt has an execution function. If it cannot be asked the call is let through, and
-    /// fails with the reason.
+    /// Returns whether stock Salt has the execution function `function`.
+    ///
+    /// Also returns `true` if Salt cannot be queried. The template's call then goes ahead and fails
+    /// with the real reason.
     fn salt_has(&self, function: &str) -> bool {
         let lacks = self.ask_salt_for_tree(
             &self.minion(&map_of::<&str>([])),
@@ -147,21 +165,24 @@ impl Host {
         !lacks.is_ok_and(|reason| reason.is_string())
     }
 
-    /// `mine.get`, whose arguments begin at the place `first`.
+    /// Runs `mine.get`. `first` is the index of its first positional argument in `call`.
     fn mine(&self, call: &Invocation, first: usize) -> Result<Value, String> {
         let kind = argument(call, first + 2, "tgt_type").unwrap_or("glob");
         let kind = TargetKind::named(kind)
             .ok_or_else(|| format!("the tgt_type '{kind}' is not built in"))?;
         let target = Target { kind, expression: argument(call, first, "tgt")?.into() };
         let function = argument(call, first + 1, "fun")?;
+
+        // Find the minions that match the target.
         let tables = self.master.tables();
         let budget = &mut *self.target_budget.lock();
 
-        // The matcher is dropped before the next call, so a loop in a template pays for steps but
-        // not for memory.
+        // The matcher is dropped before the next call, so a loop in a template uses up the budget's
+        // steps but not its memory.
         let matcher = target.stored_matcher(budget).map_err(failed)?;
         let owners = tables.select(&matcher, &Sight::default(), budget).map_err(failed)?;
 
+        // Collect the mine entries of these minions that this minion may read.
         let reader =
             MineReader { minion: &self.inputs.minion, grains: &self.inputs.grains, budget };
         let entries =
@@ -169,6 +190,8 @@ impl Host {
         Ok(entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect())
     }
 
+    /// Runs a `cmd.*` execution function on the master. The command goes through a shell unless
+    /// `python_shell=False` is given.
     fn command(&self, call: &Invocation) -> Result<Value, String> {
         if let Some(other) = call
             .keywords
@@ -181,11 +204,11 @@ impl Host {
         let line = argument(call, 0, "cmd")?;
         let mut command = shell(line);
         if call.keywords.get("python_shell") == Some(&false.into()) {
-            let words = shlex::split(line).unwrap_or_default();
-            let (program, words) =
-                words.split_first().ok_or("the command is empty, or a quote has no end")?;
+            let arguments = shlex::split(line).unwrap_or_default();
+            let (program, arguments) =
+                arguments.split_first().ok_or("the command is empty, or a quote has no end")?;
             command = Command::new(program);
-            command.args(words);
+            command.args(arguments);
         }
 
         let input = call.keywords.get("stdin").and_then(Value::as_str).unwrap_or_default();
@@ -206,13 +229,9 @@ impl Host {
             "mine.get" => self.mine(&call, 0),
             "saltutil.runner" if argument(&call, 0, "name")? == "mine.get" => self.mine(&call, 1),
             function if self.is_bridged(function) => {
-                Ok(
-                    self.ask_salt_for_tree(
-                        &self.minion(&map_of::<&str>([])),
-                        &Request::Call(&call),
-                    )?["value"]
-                        .clone(),
-                )
+                let reply = self
+                    .ask_salt_for_tree(&self.minion(&map_of::<&str>([])), &Request::Call(&call))?;
+                Ok(reply["value"].clone())
             }
             function if !HOST_FUNCTIONS.contains(&function) => {
                 Err("it is not built in on masters".into())
@@ -225,7 +244,8 @@ impl Host {
             "file.file_exists" => Ok(path()?.is_file().into()),
             "file.directory_exists" => Ok(path()?.is_dir().into()),
             "file.read" => {
-                // By a program, for its bounds: the path may be a pipe or a device.
+                // The path may be a pipe or a device. Reading it with `cat` applies the time and
+                // size limits of programs.
                 let bytes =
                     self.master.programs.stdout(Command::new("cat").arg("--").arg(path()?), &[])?;
                 String::from_utf8(bytes).map(Value::from).map_err(failed)
@@ -236,8 +256,8 @@ impl Host {
 }
 
 impl Answers for Host {
-    fn answer(&self, question: Question) -> Result<Answer, String> {
-        Ok(match question {
+    fn answer(&self, request: Question) -> Result<Answer, String> {
+        Ok(match request {
             Question::Read { environment, path } => self
                 .snapshot
                 .read(&environment, &path)
@@ -294,7 +314,8 @@ impl saltern_sls::Host for Host {
         self.run_function(call).map_err(saltern_sls::Error::other)
     }
 
-    /// In UTC, so that masters agree wherever they stand.
+    /// Returns the current time in UTC, so that masters in different time zones render the same
+    /// pillar.
     fn now(&self) -> Zoned {
         self.note_volatile();
         let micros = self.master.io.clock.wall_unix_micros().cast_signed();
@@ -317,11 +338,13 @@ impl saltern_sls::Host for Host {
     }
 }
 
-fn argument<'a>(call: &'a Invocation, place: usize, name: &str) -> Result<&'a str, String> {
-    let given = call.arguments.get(place).or(call.keywords.get(name));
-    given.and_then(Value::as_str).ok_or_else(|| format!("{name} is missing, or is no text"))
+/// Returns the string argument of `call` that is at position `index` or has the keyword `name`.
+fn argument<'a>(call: &'a Invocation, index: usize, name: &str) -> Result<&'a str, String> {
+    let value = call.arguments.get(index).or(call.keywords.get(name));
+    value.and_then(Value::as_str).ok_or_else(|| format!("{name} is missing, or is no text"))
 }
 
+/// Converts an error to its message, for use with `map_err`.
 fn failed(cause: impl ToString) -> String {
     cause.to_string()
 }

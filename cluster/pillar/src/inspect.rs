@@ -1,8 +1,8 @@
-//! What operators ask about pillars: whom a target means, where a value comes from, and what is
-//! wrong.
+//! Answers operators' queries about pillars: which minions a pillar target matches, where a value
+//! comes from, and which pillars fail to render.
 //!
-//! **Invariants.** Secrets are masked before anything is shown or matched, so a target cannot spell
-//! one out. A target that depends on what a mask hides is refused.
+//! Secrets are masked before a pillar is shown or matched, so a target cannot be used to guess a
+//! secret. A target whose result depends on a masked value is refused.
 
 use crate::error::Unrendered;
 use crate::external;
@@ -29,49 +29,54 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// For how long a check renders: a push and the doctor wait for it.
+/// The time for which a check renders pillars. It is short because a push or `saltern doctor` waits
+/// for the result.
 const CHECK_WITHIN: Duration = Duration::from_secs(3);
 
-/// How long another master may take to say what its settings are.
+/// The time that another master has to report the digest of its pillar settings.
 const ASK_WITHIN: Duration = Duration::from_secs(1);
 
-/// Distinct errors that a check names.
+/// The maximum number of distinct errors that a check reports.
 const ERRORS_MAX: usize = 20;
 
 impl Pillars {
-    /// The minions in `sight` that a target means. One that never reported its grains has no
-    /// pillar, and is not meant by it.
+    /// Returns the ordinals of the minions in `scope` that match a target with pillar terms. A
+    /// minion that has never reported its grains has no pillar, so no pillar term matches it.
     ///
-    /// # Errors
+    /// Expensive matching runs on `workers` and counts against the share of `caller`.
     ///
-    /// If the answer depends on a pillar that does not render, or on a secret: `not I@role:db` must
-    /// not hit a database for that. Also if matching exceeds `budget`. Long matching takes the
-    /// turns of `caller` at `workers`.
+    /// Fails if the result depends on a secret or on a pillar that does not render. Guessing would
+    /// be unsafe: `not I@role:db` must not match a database whose pillar is broken. Also fails if
+    /// matching exceeds `budget`.
     pub async fn resolve(
         &self,
         matcher: Matcher,
         budget: Budget,
-        sight: &Sight,
+        scope: &Sight,
         workers: &FairWorkers,
         caller: &str,
     ) -> Result<RoaringBitmap, ApiError> {
         let target = &PillarTarget::new(matcher, budget, workers, caller);
         let revisions = &self.current().await.map_err(for_admins)?;
-        let mut seen = self.master.tables().accepted();
-        seen.retain(|(_, minion)| sight.has(minion));
+        let mut candidates = self.master.tables().accepted();
+        candidates.retain(|(_, minion)| scope.has(minion));
+
         let decide = |(ordinal, minion)| async move {
             (self.is_meant(&minion, target, revisions).await, ordinal)
         };
-        let mut answers = stream::iter(seen).map(decide).buffered(self.at_once());
-        let mut meant = RoaringBitmap::new();
-        while let Some((is_meant, ordinal)) = answers.next().await {
-            meant.extend(is_meant?.then_some(ordinal.0));
+        let mut results = stream::iter(candidates).map(decide).buffered(self.at_once());
+        let mut matched = RoaringBitmap::new();
+        while let Some((is_match, ordinal)) = results.next().await {
+            matched.extend(is_match?.then_some(ordinal.0));
         }
-        Ok(meant)
+        Ok(matched)
     }
 
-    /// The pillar of a minion, rendered now; or one `key` of it, with the places that made its
-    /// value. For admins.
+    /// Renders the pillar of `minion` now, with its secrets masked. If `key` is given, returns only
+    /// that value and the locations that set it. Only admins may see the result.
+    ///
+    /// Fails with `NotFound` if the minion has no pillar or the key does not exist, with `Conflict`
+    /// if the pillar does not render, and with `Busy` if this master cannot render it right now.
     pub async fn view(
         &self,
         minion: &MinionId,
@@ -101,8 +106,10 @@ impl Pillars {
         view.ok_or_else(|| ApiError::new(ApiErrorCode::NotFound, absent))
     }
 
-    /// Warnings for one who pushes `revision`, which is in this master's repository: the minions
-    /// whose pillar it breaks.
+    /// Tries out a pushed pillar `revision` of `environment`, and returns warnings about the
+    /// minions whose pillar it would break. The revision must be in this master's repository.
+    ///
+    /// The warnings include the text of each error only if `for_admin` is set.
     pub async fn check(
         &self,
         environment: &Environment,
@@ -115,8 +122,9 @@ impl Pillars {
         let PillarReport { mut errors, rendered, skipped, .. } =
             self.render_all(&revisions, None, for_admin).await;
         if self.unmerged(&revisions).await.contains(&environment.to_string()) {
-            // Others must not try their templates on the secrets of minions that `base` does not
-            // give them.
+            // This environment's top file is not merged, so the run above did not use it. Try it
+            // only for an admin. Other users must not run their templates on the secrets of minions
+            // that `base` does not assign to them.
             if for_admin && errors.is_empty() {
                 errors = self.render_all(&revisions, Some(environment), true).await.errors;
             }
@@ -137,7 +145,11 @@ impl Pillars {
         errors
     }
 
-    /// What is wrong with pillar and secrets. For admins.
+    /// Builds the report of pillar and secret problems for `saltern doctor`. Only admins may see
+    /// it.
+    ///
+    /// Fails if the current pillar files are unavailable on this master or the secrets cannot be
+    /// read.
     pub async fn report(&self) -> Result<PillarReport, ApiError> {
         let revisions = self.current().await.map_err(for_admins)?;
         let mut report = PillarReport::default();
@@ -155,30 +167,33 @@ impl Pillars {
         Ok(report)
     }
 
-    /// Renderings of one target at a time.
+    /// Returns how many pillars may be rendered concurrently to resolve one target.
     fn at_once(&self) -> usize {
         if self.master.config.external.is_empty() { TURNS_MAX / 2 } else { RENDERINGS_MAX / 2 }
     }
 
-    /// The environments with a top file that counts only under `pillarenv`, unless that of `base`
-    /// speaks for them.
+    /// Returns the environments whose top file is ignored unless an admin selects them with
+    /// `pillarenv`.
+    ///
+    /// An environment is left out if it has no top file, or if the top file of `base_top` has a section
+    /// for it. Returns an empty list if the files cannot be read.
     async fn unmerged(&self, revisions: &Revisions) -> Vec<String> {
-        let mut others = self.master.unmerged(revisions);
-        if others.is_empty() {
+        let mut environments = self.master.unmerged(revisions);
+        if environments.is_empty() {
             return Vec::new();
         }
 
         let master = self.master.clone();
         let revisions = revisions.clone();
-        let look = move || {
+        let find_ignored = move || {
             let snapshot = master.snapshot(&revisions).ok()?;
-            others.retain(|environment| matches!(snapshot.id(environment, TOP), Ok(Some(_))));
-            let base =
+            environments.retain(|environment| matches!(snapshot.id(environment, TOP), Ok(Some(_))));
+            let base_top =
                 String::from_utf8(snapshot.read(BASE, TOP).ok()?.unwrap_or_default()).ok()?;
-            others.retain(|environment| {
-                !base.lines().any(|line| line.starts_with(&format!("{environment}:")))
+            environments.retain(|environment| {
+                !base_top.lines().any(|line| line.starts_with(&format!("{environment}:")))
             });
-            Some(others)
+            Some(environments)
         };
 
         self.master
@@ -187,61 +202,73 @@ impl Pillars {
             .group()
             .machine()
             .disk_work()
-            .run(look)
+            .run(find_ignored)
             .await
             .ok()
             .flatten()
             .unwrap_or_default()
     }
 
+    /// Returns whether `minion` has reported its grains, without which it has no pillar.
     fn has_pillar(&self, minion: &MinionId) -> bool {
         self.master.tables().grains(minion).is_ok_and(|grains| has_reported(&grains))
     }
 
+    /// Returns whether `minion` matches `target`. Renders its pillar only if its id and grains do
+    /// not decide the result.
     async fn is_meant(
         &self,
         minion: &MinionId,
         target: &PillarTarget<'_>,
         revisions: &Revisions,
     ) -> Result<bool, ApiError> {
-        let unrendered = |error: Unrendered| {
-            let cause = self.told(&error, minion);
+        let to_api_error = |error: Unrendered| {
+            let reason = self.told(&error, minion);
             error.failure(format!(
-                "the target needs the pillar of {minion}: {cause}; \
+                "the target needs the pillar of {minion}: {reason}; \
                  mend it, or add 'and not {minion}' with -C"
             ))
         };
 
+        // Try without the pillar first. `None` means that the result depends on the pillar.
         let grains = Arc::new(
-            self.master.tables().grains(minion).map_err(|error| unrendered(error.into()))?,
+            self.master.tables().grains(minion).map_err(|error| to_api_error(error.into()))?,
         );
-        let answer = target.decides(minion, &grains, Value::Null).await?;
-        if answer.is_none() && has_reported(&grains) {
+        let is_match = target.decides(minion, &grains, Value::Null).await?;
+        if is_match.is_none() && has_reported(&grains) {
             let pillar =
                 self.with(Order::plain(minion, revisions), |rendering| masked(&rendering)).await;
-            let (pillar, _place) = pillar.map_err(unrendered)?;
-            let answer = target.decides(minion, &grains, pillar).await?;
-            let cause =
+            let (pillar, _large_permit) = pillar.map_err(to_api_error)?;
+            let is_match = target.decides(minion, &grains, pillar).await?;
+            let reason =
                 "what the target compares holds a secret, and only KEY:* can be asked of that";
-            return answer.ok_or_else(|| unrendered(Unrendered::plainly(cause)));
+            return is_match.ok_or_else(|| to_api_error(Unrendered::plainly(reason)));
         }
 
-        Ok(answer == Some(true))
+        Ok(is_match == Some(true))
     }
 
-    /// Renders for as many minions as there is time for.
+    /// Renders the pillars of as many accepted minions as fit into `CHECK_TIMEOUT`, and reports the
+    /// errors, grouped by message.
+    ///
+    /// `pillarenv` selects one environment. The report includes the text of each error only if
+    /// `for_admin` is set.
     async fn render_all(
         &self,
         revisions: &Revisions,
-        only: Option<&Environment>,
+        pillarenv: Option<&Environment>,
         for_admin: bool,
     ) -> PillarReport {
         let minions = self.master.tables().accepted();
         let mut report = PillarReport { skipped: minions.len() as u64, ..PillarReport::default() };
 
+        // Each rendering yields the minion and its error, if any, or `None` if the minion has no
+        // pillar. It holds its permit until it finishes, even after the timeout.
         let render = |(_, minion)| async move {
-            self.has_pillar(&minion).then_some(())?;
-            let order = Order::of_admin(&minion, revisions, only);
+            if !self.has_pillar(&minion) {
+                return None;
+            }
+            let order = Order::of_admin(&minion, revisions, pillarenv);
             let permit = self.checks.clone().acquire_owned().await;
             let rendered = self.with(order, move |rendering| {
                 let _permit = permit;
@@ -255,63 +282,70 @@ impl Pillars {
             .buffer_unordered(CHECKS_MAX)
             .take_until(tokio::time::sleep(CHECK_WITHIN));
 
-        let mut by_cause: BTreeMap<String, BTreeMap<MinionId, Unrendered>> = BTreeMap::new();
+        // Count the results, and group the failed minions by error message.
+        let mut by_message: BTreeMap<String, BTreeMap<MinionId, Unrendered>> = BTreeMap::new();
         for result in results.collect::<Vec<_>>().await {
             report.skipped -= 1;
             report.rendered += u64::from(result.is_some());
             if let Some((Some(error), minion)) = result {
-                by_cause.entry(error.cause().into()).or_default().insert(minion, error);
+                by_message.entry(error.cause().into()).or_default().insert(minion, error);
             }
         }
 
-        for (cause, mut minions) in by_cause.into_iter().take(ERRORS_MAX) {
+        // Report each distinct error once, with its first minion.
+        for (message, mut minions) in by_message.into_iter().take(ERRORS_MAX) {
             let Some((first, error)) = minions.pop_first() else { continue };
             let others = if minions.is_empty() {
                 String::new()
             } else {
                 format!(" and {} more", minions.len())
             };
-            let cause = if for_admin { cause } else { error.without_cause(&first) };
-            report.errors.push(format!("the pillar of {first}{others} does not render: {cause}"));
+            let message = if for_admin { message } else { error.without_cause(&first) };
+            report.errors.push(format!("the pillar of {first}{others} does not render: {message}"));
         }
 
         report
     }
 
-    /// Top files are rendered for the first minion that there is.
+    /// Returns the locations where a grain, which a minion can forge, decides who gets pillar data.
+    ///
+    /// The top files are rendered for the first minion that has a pillar. Returns an empty list if
+    /// that fails or times out.
     async fn exposed(&self, revisions: &Revisions) -> Vec<String> {
         let first =
             self.master.tables().accepted().into_iter().find(|(_, minion)| self.has_pillar(minion));
         let Some((_, minion)) = first else { return Vec::new() };
-        let look = self.with(Order::plain(&minion, revisions), |rendering| rendering.exposed());
-        tokio::time::timeout(CHECK_WITHIN * 2, look)
+        let search = self.with(Order::plain(&minion, revisions), |rendering| rendering.exposed());
+        tokio::time::timeout(CHECK_WITHIN * 2, search)
             .await
             .ok()
             .and_then(Result::ok)
             .unwrap_or_default()
     }
 
-    /// The masters that answer, and have other settings than this one.
+    /// Returns the names of the reachable masters whose pillar settings differ from this master's.
     async fn differing(&self) -> Vec<String> {
         let consensus = self.master.files.consensus();
-        let own = &self.master.config.digest();
+        let own_digest = &self.master.config.digest();
 
-        // It comes from the truth, which has checked it.
+        // The master list comes from the replicated state, so its signature was already verified.
         let master_list = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
         let mut others = master_list.map(|master_list| master_list.masters).unwrap_or_default();
         others.retain(|master| master.id != consensus.id());
 
-        let asked = others.into_iter().map(|master| async move {
-            let answer = consensus
+        let requests = others.into_iter().map(|master| async move {
+            let response = consensus
                 .mesh()
                 .ask(master.id, Channel::Work, &Request::PillarSettings, ASK_WITHIN)
                 .await;
-            matches!(answer, Ok(Response::PillarSettings(digest)) if digest != *own)
+            matches!(response, Ok(Response::PillarSettings(digest)) if digest != *own_digest)
                 .then_some(master.name)
         });
-        futures::future::join_all(asked).await.into_iter().flatten().collect()
+        futures::future::join_all(requests).await.into_iter().flatten().collect()
     }
 
+    /// Adds to `report` the secrets that cannot be decrypted and those that are encrypted with an
+    /// old key.
     fn judge_secrets(&self, report: &mut PillarReport) -> Result<(), Unrendered> {
         let secrets = self.master.tables().sealed_secrets()?;
         if secrets.is_empty() {
@@ -330,27 +364,31 @@ impl Pillars {
     }
 }
 
+/// Converts `error` to an API error with the full message, which only admins may see.
 fn for_admins(error: Unrendered) -> ApiError {
     error.failure(error.cause().into())
 }
 
-/// Returns the pillar with its secrets masked. If it is large, it comes with the place that it
-/// needs until it is dropped.
+/// Returns the minion's pillar with its secrets masked.
+///
+/// A large pillar comes with the master's permit for large pillars. The caller must hold that
+/// permit until it drops the pillar.
 fn masked(rendering: &Rendering) -> Result<(Value, Option<OwnedSemaphorePermit>), Unrendered> {
     let rendered = rendering.cached(None)?;
-    let own_place = rendering.host.large_place.lock().take();
-    let place =
-        own_place.or_else(|| rendering.host.master.workers.large.admit(rendered.encoded.len()));
+    let held_permit = rendering.host.large_place.lock().take();
+    let permit =
+        held_permit.or_else(|| rendering.host.master.workers.large.admit(rendered.encoded.len()));
 
     let pillar: Pillar =
         decode(&rendered.encoded).map_err(|error| Unrendered::plainly(error.to_string()))?;
     let mut data = unpack_to_json(pillar.data);
     rendering.host.secrets.hide(pillar.derived.into_iter().chain(pillar.secrets.into_values()));
     rendering.host.secrets.mask_json(&mut data);
-    Ok((data, place))
+    Ok((data, permit))
 }
 
-/// `None` if there is no such key.
+/// Renders the pillar, or only its `key`, with origins and with secrets masked. Returns `None` if
+/// there is no such key.
 fn view(rendering: &Rendering, key: Option<&str>) -> Result<Option<PillarView>, Unrendered> {
     let Merging { data, mut origins, .. } = rendering.render(key)?;
     let found = match key {

@@ -1,18 +1,20 @@
-//! Lets a master hold only one large pillar in decoded form at a time.
+//! Limits a master to one large decoded pillar at a time.
 //!
-//! Decoded, the largest pillar takes about 100 MiB with its buffers, and several renderings run at
-//! once. So a large one stays encoded, in its worker or in the cache, until it has the one place.
+//! The largest pillar takes about 100 MiB once decoded, including buffers, and several renderings
+//! run concurrently. A large pillar therefore stays encoded, in its worker process or in the cache,
+//! until its rendering gets the single permit.
 
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Encoded data up to this length needs no place, in bytes. One byte can decode to a value of 72.
+/// The size in bytes up to which encoded data may be decoded without the permit. One encoded byte
+/// can decode to a value of 72 bytes.
 const SMALL_ENCODED_BYTES: usize = 256 << 10;
 
-/// Decoded data up to this weight may give its place back at once, in bytes.
+/// The estimated memory in bytes up to which a decoded pillar may release the permit immediately.
 pub(crate) const SMALL_WEIGHT_BYTES: usize = 16 << 20;
 
-/// The one place for a large pillar.
+/// A semaphore with a single permit, which a rendering needs in order to decode a large pillar.
 pub(crate) struct LargePlace(Arc<Semaphore>);
 
 impl Default for LargePlace {
@@ -22,7 +24,8 @@ impl Default for LargePlace {
 }
 
 impl LargePlace {
-    /// Blocks until `encoded_bytes` of data may be decoded. Returns the place if they need it.
+    /// Blocks until data of `encoded_bytes` may be decoded. Returns the permit, or `None` if the
+    /// data is small enough not to need it.
     pub(crate) fn admit(&self, encoded_bytes: usize) -> Option<OwnedSemaphorePermit> {
         if encoded_bytes <= SMALL_ENCODED_BYTES {
             return None;

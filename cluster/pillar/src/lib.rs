@@ -1,18 +1,21 @@
-//! The pillar of one minion, rendered on a master.
+//! Renders the pillar of a minion on a master.
 //!
 //! ```text
-//!   the truth: grains, labels, secrets ─┐
-//!   a worker: templates, compiled once ─┼─ render ─▶ cache, under what was read ─┬─▶ serve: that minion's session
-//!   ext_pillar, gpg, sops ──────────────┘                                        └─▶ inspect: targets, explain, checks; masked
+//!   tables: grains, labels, secrets ─┐                    ┌─▶ serve: the minion's session
+//!   worker: compiled templates ──────┼─ render ─▶ cache ──┤
+//!   ext_pillar, gpg, sops ───────────┘                    └─▶ inspect: targets, explain, checks
 //! ```
 //!
-//! **Invariants.** Who gets what follows from the truth alone: a minion chooses neither its id, its
-//! labels, a revision nor `pillar=`, and its `pillarenv` only narrows. A source that fails makes
-//! the whole pillar fail (P16). Nothing that is rendered is written to this master's disk. No
-//! template is parsed or rendered in the master's own process.
+//! A pillar is cached together with a record of what was read to render it. Secrets are masked in
+//! the results of `inspect`.
 //!
-//! **Caveats.** Grains other than `id` and `labels` are the minion's own word. Settings and keys
-//! are files of each master.
+//! The replicated state alone decides which minion gets which data. A minion cannot choose its id,
+//! its labels, a revision or `pillar=`, and its `pillarenv` can only narrow the result. If any
+//! source fails, the whole pillar fails (P16). Rendered data is never written to this master's
+//! disk. Templates are parsed and rendered only in worker processes, never in the master's own.
+//!
+//! There are two caveats. Grains other than `id` and `labels` are reported by the minion and cannot
+//! be verified. The pillar settings and the decryption keys are local files of each master.
 
 mod bridge;
 mod cache;

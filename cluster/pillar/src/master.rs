@@ -1,4 +1,4 @@
-//! What all renderings of one master share. Every method may block.
+//! The state that all pillar renderings of one master share. Every method may block.
 
 use crate::bridge::Bridges;
 use crate::cache::Cache;
@@ -26,10 +26,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use zeroize::Zeroizing;
 
-/// Snapshots that are kept: the current one, one that is being pushed, and those of jobs from
-/// before.
+/// The number of cached snapshots of the pillar tree. This covers the current revision, one that is
+/// being pushed, and those of older jobs.
 const SNAPSHOTS_MAX: NonZeroUsize = NonZeroUsize::new(4).expect("not zero");
 
+/// The configuration, caches and helper processes that all pillar renderings of one master share.
 pub(crate) struct Master {
     pub config: PillarConfig,
     pub files: Files,
@@ -40,15 +41,16 @@ pub(crate) struct Master {
     pub bridges: Bridges,
     pub workers: Arc<Workers>,
     pub cache: Mutex<Cache>,
-    /// How often a pillar was rendered.
+    /// The number of pillars rendered so far.
     pub renderings: AtomicU64,
     snapshots: Mutex<LruCache<Revisions, Arc<Snapshot>>>,
     secrets: Mutex<Opened>,
 }
 
-/// The secrets of the truth, as they were when they last `changed`.
+/// A cache of the decrypted secrets of the replicated state.
 #[derive(Default)]
 struct Opened {
+    /// The time of the last change to the secrets when this cache was filled.
     changed: Option<LogicalTime>,
     values: Vec<(SecretRecord, Zeroizing<String>)>,
 }
@@ -88,7 +90,8 @@ impl Master {
         self.files.consensus().tables()
     }
 
-    /// The files at these revisions.
+    /// Returns the pillar files at `revisions`. A cached snapshot is reused unless a read from it
+    /// has failed.
     pub(crate) fn snapshot(&self, revisions: &Revisions) -> Result<Arc<Snapshot>, Unrendered> {
         let mut snapshots = self.snapshots.lock();
         if let Some(cached) = snapshots.get(revisions)
@@ -104,8 +107,11 @@ impl Master {
         Ok(snapshot)
     }
 
-    /// The environments whose top file counts only under an admin's `pillarenv`: the right to push
-    /// one must not reach every minion.
+    /// Returns the environments whose top file applies only if an admin selects them with
+    /// `pillarenv`. Otherwise, the permission to push one environment would affect every minion.
+    ///
+    /// `base` is always merged. By default, so is an environment whose sources are all named in
+    /// `master.yaml`. `pillar_merge_top_files` overrides this default.
     pub(crate) fn unmerged(&self, revisions: &Revisions) -> Vec<String> {
         let others = revisions.iter().filter(|(name, _)| name.as_str() != BASE);
         let unmerged = others.filter(|(name, commit)| {
@@ -114,8 +120,8 @@ impl Master {
         unmerged.map(|(name, _)| name.to_string()).collect()
     }
 
-    /// Whether all of a revision comes from sources that `master.yaml` names, as everything does in
-    /// Salt.
+    /// Returns whether all files of the revision `commit` come from sources that `master.yaml`
+    /// names. In Salt, that is true of all files.
     fn is_configured(&self, environment: &Environment, commit: ObjectId) -> bool {
         let Some(record) = self.tables().environment(TreeKind::Pillar, environment) else {
             return false;
@@ -126,26 +132,27 @@ impl Master {
             .any(|revision| revision.commit == commit && revision.sources.iter().all(is_named))
     }
 
-    /// The secrets that are given to a minion. One that does not open is missing, which fails the
-    /// templates that read it.
+    /// Returns the decrypted secrets that `minion` may read, by name.
+    ///
+    /// A secret that cannot be decrypted is left out, so the templates that read it fail.
     pub(crate) fn secrets_of(
         &self,
         minion: &MinionId,
         labels: &Labels,
     ) -> Result<BTreeMap<String, String>, Unrendered> {
-        let mut opened = self.secrets.lock();
+        let mut decrypted = self.secrets.lock();
         let changed = self.tables().secrets_changed()?;
-        if changed != opened.changed {
+        if changed != decrypted.changed {
             let sealed = self.tables().sealed_secrets()?;
             let keys = DataKeys::of(self.tables(), &self.ring)?;
             let values = sealed
                 .iter()
                 .filter_map(|secret| Some((secret.record.clone(), keys.open(secret).ok()?)));
-            *opened = Opened { changed, values: values.collect() };
+            *decrypted = Opened { changed, values: values.collect() };
         }
 
-        let given =
-            opened.values.iter().filter(|(record, _)| record.readers.include(minion, labels));
-        Ok(given.map(|(record, value)| (record.name.clone(), value.to_string())).collect())
+        let readable =
+            decrypted.values.iter().filter(|(record, _)| record.readers.include(minion, labels));
+        Ok(readable.map(|(record, value)| (record.name.clone(), value.to_string())).collect())
     }
 }

@@ -1,4 +1,5 @@
-//! Matches one target against many pillars within one budget, without holding up the runtime.
+//! Matches one target against the pillars of many minions, within a shared budget and without
+//! blocking the async runtime.
 
 use saltern_consensus::admission::workers::FairWorkers;
 use saltern_wire::api::{ApiError, ApiErrorCode};
@@ -7,7 +8,8 @@ use saltern_wire::{Map, MinionId, Value};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// A compiled target, and the budget that all minions share.
+/// A compiled target with pillar terms, and the budget that limits its matching cost across all
+/// minions.
 pub(crate) struct PillarTarget<'a> {
     matcher: Arc<Matcher>,
     budget: Arc<Mutex<Budget>>,
@@ -25,25 +27,30 @@ impl<'a> PillarTarget<'a> {
         Self { matcher: Arc::new(matcher), budget: Arc::new(Mutex::new(budget)), workers, caller }
     }
 
-    /// Returns whether the target means `minion`; `None` if that depends on a secret, or on a
-    /// `pillar` that is given as null.
+    /// Returns whether the target matches `minion`. Pass a null `pillar` to try without one.
+    ///
+    /// Returns `None` if the result depends on a secret or on the missing pillar. Fails if the
+    /// budget is exhausted.
     pub(crate) async fn decides(
         &self,
         minion: &MinionId,
         grains: &Arc<Map>,
         pillar: Value,
     ) -> Result<Option<bool>, ApiError> {
-        // Thousands of minions may be decided without a rendering, and so without any other pause.
+        // Thousands of minions may be matched without a rendering, and so without any other await
+        // point.
         tokio::task::yield_now().await;
         let mut budget = Arc::clone(&self.budget).lock_owned().await;
 
+        // Try a small budget inline first.
         let mut quick = Budget::quick();
-        let answer = self.matcher.decides(minion, grains, pillar.as_object(), &mut quick);
+        let result = self.matcher.decides(minion, grains, pillar.as_object(), &mut quick);
         budget.spend(quick.steps()).map_err(too_expensive)?;
-        if let Ok(answer) = answer {
-            return Ok(answer);
+        if let Ok(result) = result {
+            return Ok(result);
         }
 
+        // The match is expensive, so repeat it on a worker thread with the full budget.
         let matcher = Arc::clone(&self.matcher);
         let minion = minion.clone();
         let grains = Arc::clone(grains);

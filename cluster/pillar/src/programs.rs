@@ -1,7 +1,8 @@
-//! The programs that a rendering runs: commands, `curl`, `gpg` and `sops`.
+//! Runs the external programs that a pillar rendering needs: commands, `curl`, `gpg` and `sops`.
 //!
-//! **Invariants.** Time and output are bounded, and a program that exceeds either ends with its
-//! process group. Tokens and passwords go through standard input, never onto a command line.
+//! Run time and output size are limited. A program that exceeds either limit is killed together
+//! with its process group. Tokens and passwords are passed through standard input, never on a
+//! command line.
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use saltern_wire::limits::PILLAR_BYTES_MAX;
@@ -12,36 +13,40 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 
-/// How long one program may take.
+/// The time limit for one program.
 const WITHIN: Duration = Duration::from_secs(15);
 
-/// Longest standard error that a message repeats, in bytes. It is never cut here, where secrets are
-/// not known.
+/// The maximum size of standard error that an error message quotes, in bytes. Longer output is
+/// omitted rather than cut, because a cut could split a secret before it is masked.
 const SAID_BYTES_MAX: usize = 64 << 10;
 
-/// No redirection is followed: it would carry the headers to another server.
+/// The options for `curl`. Redirects are not followed, because that would send the headers to
+/// another server.
 const CURL_OPTIONS: &str = "--disable --silent --show-error --globoff --path-as-is --proto \
                             =http,https --write-out %{http_code} --config -";
 
-/// Runs programs for a thread that may block.
+/// A runner of external programs, for use on threads that may block. It holds the runtime that
+/// drives the programs' pipes.
 #[derive(Clone)]
 pub(crate) struct Programs(pub Handle);
 
 impl Programs {
-    /// Runs a program to its end, whatever its exit code.
+    /// Runs `command` with `input` on its standard input, and returns its output whatever its exit
+    /// code. Fails if the program cannot start or exceeds the time or output limit.
     pub(crate) fn run(&self, command: &mut Command, input: &[u8]) -> Result<Output, String> {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.env_remove("NOTIFY_SOCKET").current_dir("/").process_group(0).kill_on_drop(true);
 
         let output = self.0.block_on(async {
             let mut child = command.spawn()?;
-            let late =
+            let timed_out =
                 |_| Err(io::Error::other(format!("it has not ended after {} s", WITHIN.as_secs())));
             let output = tokio::time::timeout(WITHIN, converse(&mut child, input))
                 .await
-                .unwrap_or_else(late);
+                .unwrap_or_else(timed_out);
 
-            // There is an id only until the child has been waited for.
+            // The child has an id only until it has been waited for. If it still has one, it did
+            // not finish, so kill its process group.
             if let Some(group) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
                 let _ = kill_process_group(group, Signal::KILL);
             }
@@ -53,21 +58,23 @@ impl Programs {
         })
     }
 
-    /// The standard output of a program that has to succeed.
+    /// Runs `command` with `input` on its standard input, and returns its standard output. Fails
+    /// unless the program exits successfully.
     pub(crate) fn stdout(&self, command: &mut Command, input: &[u8]) -> Result<Vec<u8>, String> {
         let Output { status, stdout, stderr } = self.run(command, input)?;
         if status.success() {
             return Ok(stdout);
         }
 
-        let said = match stderr.len() {
+        let details = match stderr.len() {
             ..=SAID_BYTES_MAX => String::from_utf8_lossy(&stderr).trim().to_owned(),
             bytes => format!("it wrote {bytes} bytes of errors"),
         };
-        Err(format!("{} ended with {status}: {said}", command.as_std().get_program().display()))
+        Err(format!("{} ended with {status}: {details}", command.as_std().get_program().display()))
     }
 
-    /// Status and body of an HTTP GET. `options` are those of `curl`, with `url`.
+    /// Performs an HTTP GET with `curl`, and returns the status code and the body. `options` are
+    /// pairs of `curl` option and value, and must include `url`.
     pub(crate) fn get(&self, options: &[(&str, String)]) -> Result<(u16, Vec<u8>), String> {
         let quoted = |value: &str| {
             value.replace('\\', "\\\\").replace('"', "\\\"").replace(char::is_control, "")
@@ -78,18 +85,21 @@ impl Programs {
             .collect();
         let mut body =
             self.stdout(Command::new("curl").args(CURL_OPTIONS.split(' ')), config.as_bytes())?;
+
+        // `--write-out` appends the three digits of the status to the body.
         let status = body.split_off(body.len().saturating_sub(3));
         Ok((String::from_utf8_lossy(&status).parse().unwrap_or_default(), body))
     }
 }
 
-/// A line for the shell.
+/// Returns a command that runs `line` with `/bin/sh`.
 pub(crate) fn shell(line: &str) -> Command {
     let mut command = Command::new("/bin/sh");
     command.args(["-c", line]);
     command
 }
 
+/// Writes `input` to `child`, collects its output, and waits for it to exit.
 async fn converse(child: &mut Child, input: &[u8]) -> io::Result<Output> {
     let stdin = child.stdin.take();
     let feed = async {
@@ -105,6 +115,7 @@ async fn converse(child: &mut Child, input: &[u8]) -> io::Result<Output> {
     Ok(Output { status: child.wait().await?, stdout, stderr })
 }
 
+/// Reads `stream` to its end. Fails if it has more than `PILLAR_BYTES_MAX` bytes.
 async fn bounded(stream: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if let Some(stream) = stream

@@ -1,4 +1,5 @@
-//! One rendering: the tree and the external sources, merged. Everything here blocks.
+//! One rendering of a minion's pillar, which merges the pillar tree with the external sources.
+//! Every function here may block.
 
 use crate::cache::{Entry, Rendered};
 use crate::error::Unrendered;
@@ -23,33 +24,34 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// For how long targets and checks go by a pillar whose sources may have changed without notice.
-/// Runs never do.
+/// The time for which targeting and checks reuse a cached pillar that depends on untracked sources,
+/// such as commands or the mine. Jobs never reuse such a pillar.
 const RECENT: Duration = Duration::from_secs(600);
 
-/// Memory of a pillar, in bytes, above which its rendering keeps its turn while it waits: few such
-/// are held at a time.
+/// The memory use of a pillar, in bytes, above which its rendering keeps its permit while it waits
+/// for external sources. This limits how many such pillars are in memory at once.
 const LIGHT_BYTES_MAX: usize = 4 << 20;
 
-/// Which pillar is wanted.
+/// A request to render the pillar of one minion.
 #[derive(Clone)]
 pub(crate) struct Order {
     pub minion: MinionId,
     pub revisions: Revisions,
-    /// `pillarenv`.
+    /// The `pillarenv` to render with.
     pub environment: Option<String>,
-    /// Whether an admin chose `environment`. Its own top file then counts, unless that of `base`
-    /// names the environment.
+    /// Whether an admin chose `environment`. If so, the environment's own top file applies, unless
+    /// the top file of `base` names the environment.
     pub is_environment_of_admin: bool,
-    /// `pillar=` of the job, if it may decide what the minion gets. The minion lays it over the
-    /// result in any case.
+    /// The job's `pillar=` argument, if it is trusted to influence what the minion gets. Trusted or
+    /// not, the minion merges the argument over the result.
     pub given: Map,
-    /// The grains to render with; `None` for those that the minion has when the rendering begins.
+    /// The grains to render with. `None` uses the grains that the minion has when the rendering
+    /// begins.
     pub grains: Option<Map>,
 }
 
 impl Order {
-    /// No `pillarenv`, and nothing of a job.
+    /// Creates a request without a `pillarenv` and without any data from a job.
     pub(crate) fn plain(minion: &MinionId, revisions: &Revisions) -> Self {
         Self {
             minion: minion.clone(),
@@ -61,7 +63,8 @@ impl Order {
         }
     }
 
-    /// The same under a `pillarenv` that an admin chose.
+    /// Creates a request without any data from a job, under an optional `pillarenv` that an admin
+    /// chose.
     pub(crate) fn of_admin(
         minion: &MinionId,
         revisions: &Revisions,
@@ -72,32 +75,47 @@ impl Order {
     }
 }
 
-/// Whether a minion has told its grains. Its labels it has from operators.
+/// Returns whether a minion has reported its `grains`. The labels grain does not count, because
+/// operators set it.
 pub(crate) fn has_reported(grains: &Map) -> bool {
     grains.keys().any(|name| name != LABELS_GRAIN)
 }
 
-/// A rendering that is ready to begin.
+/// One rendering of a minion's pillar, with all of its inputs collected.
 pub(crate) struct Rendering {
     pub host: Arc<Host>,
 }
 
 impl Rendering {
+    /// Collects the inputs for rendering `request`: the minion's grains, labels and secrets, and
+    /// the pillar files.
+    ///
+    /// Fails with a temporary error if the minion has not reported its grains yet or an input
+    /// cannot be read.
     pub(crate) fn prepare(
         master: &Arc<Master>,
-        order: Order,
-        turn: Turn,
+        request: Order,
+        permit: Turn,
     ) -> Result<Self, Unrendered> {
-        let Order { minion, revisions, environment, is_environment_of_admin, given, grains } =
-            order;
+        let Order {
+            minion,
+            revisions,
+            environment,
+            is_environment_of_admin,
+            given: job_pillar,
+            grains,
+        } = request;
         let mut grains = grains.map_or_else(|| master.tables().grains(&minion), Ok)?;
         let labels = master.tables().labels(&minion)?;
         if !has_reported(&grains) {
             return Err(Unrendered::Later(format!("{minion} has not reported its grains yet")));
         }
 
+        // Overwrite the id and labels, so that the minion cannot forge them.
         grains.insert("id".into(), minion.as_str().into());
         set_labels(&mut grains, &labels);
+
+        // Only an admin's `pillarenv` activates a top file that is otherwise ignored.
         let mut unmerged = master.unmerged(&revisions);
         if is_environment_of_admin {
             unmerged.retain(|name| Some(name) != environment.as_ref());
@@ -112,7 +130,7 @@ impl Rendering {
             labels,
             environment,
             only_narrows,
-            given,
+            given: job_pillar,
             unmerged,
         };
 
@@ -124,7 +142,7 @@ impl Rendering {
             inputs,
             secrets,
             reads: Mutex::default(),
-            turn,
+            turn: permit,
             large_place: Mutex::default(),
             target_budget: Mutex::default(),
         };
@@ -132,25 +150,34 @@ impl Rendering {
         Ok(Self { host: Arc::new(host) })
     }
 
-    /// What the cache has that still holds. `asked` names the request of a minion.
-    pub(crate) fn look_up(&self, asked: Option<u64>) -> Result<Option<Arc<Rendered>>, Unrendered> {
+    /// Returns a cached pillar that is still valid for this rendering's inputs and files, if there
+    /// is one.
+    ///
+    /// `request_id` identifies a minion's request, and is `None` for targeting and checks. A minion
+    /// gets a cached error, or a pillar from untracked sources, only if it was rendered for the
+    /// same request.
+    pub(crate) fn look_up(
+        &self,
+        request_id: Option<u64>,
+    ) -> Result<Option<Arc<Rendered>>, Unrendered> {
         let Host { master, snapshot, inputs, .. } = &*self.host;
         let digest = self.digest_of_inputs();
         let now = master.io.clock.monotonic();
-        let is_recent = |entry: &Entry| match asked {
-            Some(_) => entry.asked == asked || (entry.result.is_ok() && !entry.reads.volatile),
+        let is_reusable = |entry: &Entry| match request_id {
+            Some(_) => entry.asked == request_id || (entry.result.is_ok() && !entry.reads.volatile),
             None => entry.result.is_ok() && (!entry.reads.volatile || now < entry.made + RECENT),
         };
-        let held = master.cache.lock().get(&inputs.minion);
-        let found = held
+        let entries = master.cache.lock().get(&inputs.minion);
+        let found = entries
             .iter()
-            .find(|entry| entry.inputs == digest && is_recent(entry) && entry.holds_at(snapshot));
+            .find(|entry| entry.inputs == digest && is_reusable(entry) && entry.holds_at(snapshot));
         found.map(|entry| entry.result.clone()).transpose()
     }
 
-    /// The pillar from the cache, or else rendered and put there.
-    pub(crate) fn cached(&self, asked: Option<u64>) -> Result<Arc<Rendered>, Unrendered> {
-        if let Some(found) = self.look_up(asked)? {
+    /// Returns the pillar from the cache, or else renders and caches it. `request_id` identifies a
+    /// minion's request, and is `None` for targeting and checks.
+    pub(crate) fn cached(&self, request_id: Option<u64>) -> Result<Arc<Rendered>, Unrendered> {
+        if let Some(found) = self.look_up(request_id)? {
             return Ok(found);
         }
 
@@ -161,13 +188,15 @@ impl Rendering {
             Ok(Arc::new(Rendered { digest: blake3::hash(&encoded), encoded: encoded.into() }))
         });
 
-        if matches!((&result, asked), (Ok(_), _) | (Err(Unrendered::Broken { .. }), Some(_))) {
+        // Cache every success. Cache a permanent error only for a minion's request, whose retry
+        // needs it.
+        if matches!((&result, request_id), (Ok(_), _) | (Err(Unrendered::Broken { .. }), Some(_))) {
             let entry = Entry {
                 result: result.clone(),
                 inputs: self.digest_of_inputs(),
                 revisions: snapshot.revisions.clone(),
                 reads: std::mem::take(&mut reads.lock()),
-                asked,
+                asked: request_id,
                 made: master.io.clock.monotonic(),
             };
             master.cache.lock().put(&inputs.minion, entry);
@@ -176,7 +205,8 @@ impl Rendering {
         result
     }
 
-    /// The pillar, and where the values of `key` came from.
+    /// Renders the pillar without using the cache. If `key` is given, the result also records where
+    /// the values of that key came from.
     pub(crate) fn render<'a>(&'a self, key: Option<&'a str>) -> Result<Merging<'a>, Unrendered> {
         self.host.master.renderings.fetch_add(1, Ordering::Relaxed);
         self.host.secrets.give(self.host.inputs.secrets.clone());
@@ -190,19 +220,23 @@ impl Rendering {
             files: BTreeMap::new(),
         };
 
+        // If `pillarenv` narrows the pillar, external sources must still see all environments.
         match self.unnarrowed_tree() {
             Ok(tree) => merging.unnarrowed = tree,
-            // An error in the environment that the reader asked for says more than one in another
-            // environment.
+            // An error in the requested environment is more useful to the reader than an error in
+            // another environment.
             Err(error) => return Err(merging.add_tree().err().unwrap_or(error)),
         }
 
+        // Merge the tree and the external sources in the configured order.
         let mut steps = [Merging::add_tree, Merging::add_external];
         if self.host.master.config.external_first {
             steps.reverse();
         }
 
         let merged = steps.iter().try_for_each(|step| step(&mut merging));
+
+        // If the repository failed, the fault is this master's, and the result cannot be trusted.
         if self.host.snapshot.is_damaged() {
             return Err(Unrendered::Later(
                 "this master cannot read its copy of the pillar: ask another one".into(),
@@ -212,11 +246,11 @@ impl Rendering {
         merged.map(|()| merging)
     }
 
-    /// Renders the tree of all environments, if external sources must see that instead of the part
-    /// that `pillarenv` picks.
+    /// Renders the pillar tree of all environments, if external sources must see that instead of
+    /// the part that `pillarenv` selects. Returns `None` otherwise.
     ///
-    /// A source may take its path from the pillar. If one environment overrides the key that
-    /// another one sets, a reader could otherwise choose between the two paths.
+    /// An external source may take its path from a pillar key. If one environment overrides the key
+    /// that another sets, a caller could otherwise use `pillarenv` to choose between the two paths.
     fn unnarrowed_tree(&self) -> Result<Option<Json>, Unrendered> {
         let config = &self.host.master.config;
         if !self.host.inputs.only_narrows || config.external.is_empty() || config.external_first {
@@ -231,11 +265,12 @@ impl Rendering {
         Ok(Some(tree.data))
     }
 
-    /// The places at which a grain decides.
+    /// Returns the locations where a grain, which a minion can forge, decides who gets pillar data.
     pub(crate) fn exposed(&self) -> Result<Vec<String>, Unrendered> {
         Ok(self.perform(Task::Exposed(self.host.subject(&map_of::<&str>([]))))?.exposed)
     }
 
+    /// Runs `task` in a worker process.
     fn perform(&self, task: Task) -> Result<Output, Unrendered> {
         self.host.master.workers.perform(task, self.host.clone())
     }
@@ -244,10 +279,12 @@ impl Rendering {
         blake3::hash(&serde_json::to_vec(&self.host.inputs).unwrap_or_default())
     }
 
+    /// Records the object id of each file in `files` (paths by environment), so that the cache can
+    /// tell later whether the pillar is still valid.
     fn note_files(&self, files: BTreeMap<String, BTreeSet<String>>) -> Result<(), Unrendered> {
         let Host { snapshot, reads, .. } = &*self.host;
-        // An environment that appears ends every entry, so that those which do not exist need no
-        // note.
+        // Reads in environments that do not exist need no record, because a new environment
+        // invalidates every cache entry anyway.
         for environment in snapshot.revisions.keys().map(|name| name.as_str()) {
             for path in files.get(environment).into_iter().flatten() {
                 let id = snapshot
@@ -259,8 +296,12 @@ impl Rendering {
         Ok(())
     }
 
+    /// Encodes the pillar `data` for the minion, together with its labels, secrets and
+    /// `master_tops`. Fails if the result is too deep or too large.
     fn encode(&self, data: Json) -> Result<Vec<u8>, Unrendered> {
         let Inputs { labels, secrets, .. } = &self.host.inputs;
+
+        // The minion must also mask the strings that templates derived from secrets.
         let mut derived = self.host.secrets.hidden();
         derived.retain(|text| secrets.values().all(|value| value != text));
 
@@ -285,7 +326,8 @@ impl Rendering {
         Ok(encoded)
     }
 
-    /// What `master_tops` gives to the minion.
+    /// Returns the SLS names that `master_tops` assigns to the minion, by environment. `packed` is
+    /// the minion's pillar.
     fn tops(&self, packed: &Json) -> Result<BTreeMap<String, Vec<String>>, Unrendered> {
         let host = &*self.host;
         if host.master.config.bridge.tops.is_empty() {
@@ -299,28 +341,31 @@ impl Rendering {
     }
 }
 
-/// A pillar, as far as its sources have been merged.
+/// A pillar whose sources are being merged one after another.
 pub(crate) struct Merging<'a> {
-    /// Packed, as it comes from a worker and goes to the minion.
+    /// The data merged so far, packed into JSON as it comes from a worker and goes to the minion.
     pub data: Json,
+    /// The locations that have set `key` so far.
     pub origins: Vec<Origin>,
-    /// The paths that templates looked at, by environment.
+    /// The paths that templates have read or looked for, by environment.
     files: BTreeMap<String, BTreeSet<String>>,
-    /// What external sources see in the place of `data`, packed. See
+    /// The packed pillar of all environments, which external sources see instead of `data`. See
     /// [`Rendering::unnarrowed_tree`].
     unnarrowed: Option<Json>,
     rendering: &'a Rendering,
+    /// The pillar key whose origins are collected, if any.
     key: Option<&'a str>,
 }
 
 impl Merging<'_> {
+    /// Renders the pillar tree in a worker process and merges it over the data so far.
     fn add_tree(&mut self) -> Result<(), Unrendered> {
         let host = &self.rendering.host;
-        let so_far = unpack(&self.data);
+        let current = unpack(&self.data);
         let environment = host.inputs.environment.clone();
         let key = self.key.map(str::to_owned);
         let tree = self.rendering.perform(Task::Render {
-            subject: host.subject(&so_far),
+            subject: host.subject(&current),
             environment,
             key,
         })?;
@@ -328,16 +373,17 @@ impl Merging<'_> {
             host.turn.hold();
         }
 
-        // It has its turn for good by now, so it never waits for one while others wait for this
-        // place.
+        // Keep the large-pillar permit only for a large result. The `hold` above has then pinned
+        // the render permit, so this rendering never waits for one while it blocks large pillars.
         *host.large_place.lock() = tree.large_place.filter(|_| tree.weight > SMALL_WEIGHT_BYTES);
         self.origins.extend(tree.origins);
         self.files = tree.files;
         self.data =
-            if so_far.is_true() { self.merged(&so_far, &unpack(&tree.data))? } else { tree.data };
+            if current.is_true() { self.merged(&current, &unpack(&tree.data))? } else { tree.data };
         Ok(())
     }
 
+    /// Merges `over` into `under` with the configured strategy, and returns the packed result.
     fn merged(&self, under: &Value, over: &Value) -> Result<Json, Unrendered> {
         let options = from_json(&self.rendering.host.master.config.options.clone().into(), false);
         pillar::merge(&options, under, over)
@@ -345,26 +391,28 @@ impl Merging<'_> {
             .map_err(|error| Unrendered::plainly(error.to_string()))
     }
 
+    /// Reads each `ext_pillar` source in order and merges its data over the pillar so far.
     fn add_external(&mut self) -> Result<(), Unrendered> {
         let host = &self.rendering.host;
         for (number, source) in (1..).zip(&host.master.config.external) {
             host.note_volatile();
-            let place = format!("ext_pillar {number} ({})", source.name);
-            let so_far = unpack(&self.data);
+            let location = format!("ext_pillar {number} ({})", source.name);
+            let current = unpack(&self.data);
             let unnarrowed = self.unnarrowed.as_ref().map(unpack);
             let data = external::read(
                 host,
                 source,
-                &host.with_given(unnarrowed.as_ref().unwrap_or(&so_far)),
+                &host.with_given(unnarrowed.as_ref().unwrap_or(&current)),
             )
-            .map_err(|cause| {
-                Unrendered::of_source(&place, &format!("{place}: {cause}"), &host.secrets)
+            .map_err(|reason| {
+                Unrendered::of_source(&location, &format!("{location}: {reason}"), &host.secrets)
             })?;
 
+            // Record the source as an origin if it sets the requested key.
             if let Some(value) = self.key.and_then(|key| find(&data, &key.into(), ":")) {
                 self.origins.push(Origin {
                     environment: String::new(),
-                    location: place,
+                    location,
                     via: Vec::new(),
                     value: to_json(&value),
                 });
@@ -375,7 +423,7 @@ impl Merging<'_> {
                 self.unnarrowed = Some(self.merged(&unnarrowed, &unpack(&pack(&data)))?);
             }
 
-            self.data = self.merged(&so_far, &data)?;
+            self.data = self.merged(&current, &data)?;
         }
 
         Ok(())

@@ -1,9 +1,10 @@
-//! Answers a minion that asks for its pillar.
+//! Serves a minion's request for its pillar.
 //!
-//! **Invariants.** Former revisions and `pillar=` come only from a job that the minion still owes
-//! an answer to, and `pillar=` only if an admin gave it. A former revision is never rendered with
-//! grains that the minion claimed after its job was opened, unless those make no difference. Labels
-//! and secrets are always those of now.
+//! A minion gets an older revision or a `pillar=` argument only through a job for which it has not
+//! returned yet. By default, `pillar=` also has to come from an admin.
+//!
+//! An older revision is never rendered with grains that the minion reported after its job was
+//! opened, unless these grains make no difference. Labels and secrets are always the current ones.
 
 use crate::cache::Rendered;
 use crate::error::Unrendered;
@@ -19,18 +20,23 @@ use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long this master may take to catch up with the one that gave the minion its job.
+/// The time that this master may take to catch up with the master that sent the minion its job.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(3);
 
-/// When a minion asks again after this master could not render, in milliseconds.
+/// The delay after which a minion retries if this master could not render its pillar, in
+/// milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 
-/// When a minion hears that its pillar is still being rendered. Silence would send it to the next
-/// master, to begin anew.
+/// The time after which a minion is told that its pillar is still being rendered. Without a reply,
+/// the minion would move to the next master, which would start over.
 const PENDING_AFTER: Duration = Duration::from_secs(3);
 
 impl Pillars {
-    /// A part of the pillar of `minion`, whose session has proved that it has the number `ordinal`.
+    /// Returns the requested part of the encoded pillar of `minion`, or `PillarPart::PENDING` if
+    /// rendering takes long. `ordinal` is the number that the minion's session has authenticated.
+    ///
+    /// Fails with `NotAccepted` if the id no longer belongs to `ordinal`, with `Busy` if the minion
+    /// should retry, and with `Invalid` if the pillar does not render.
     pub async fn serve(
         &self,
         minion: &MinionId,
@@ -38,7 +44,7 @@ impl Pillars {
         request: PillarRequest,
     ) -> Result<PillarPart, CallError> {
         let part = self.part(minion, ordinal, request).await;
-        // Its id may have gone to another machine while it waited for its turn.
+        // The minion id may have been given to another machine while the request was waiting.
         if self.master.tables().ordinal_of(minion) != Some(ordinal) {
             return Err(CallError::NotAccepted);
         }
@@ -52,24 +58,26 @@ impl Pillars {
         })
     }
 
-    /// What a reader that is no admin is told of an error.
+    /// Returns the message of `error` for a reader who is not an admin. It has the full text only
+    /// if that is public or `pillar_safe_render_error` is off.
     pub(crate) fn told(&self, error: &Unrendered, minion: &MinionId) -> String {
         if self.master.config.tells_causes { error.cause().into() } else { error.public(minion) }
     }
 
+    /// Renders the pillar for `request` and returns the part that starts at the request's offset.
     async fn part(
         &self,
         minion: &MinionId,
         ordinal: Ordinal,
         request: PillarRequest,
     ) -> Result<PillarPart, Unrendered> {
-        let PillarRequest { job, environment, asked, offset } = request;
+        let PillarRequest { job, environment, asked: request_id, offset } = request;
         let job = match job {
             Some(jid) => Some(self.owed_job(jid, ordinal).await?),
             None => None,
         };
         let order = self.order(minion, job.as_ref(), environment).await?;
-        let rendering = self.rendered_for(job.as_ref(), order, asked);
+        let rendering = self.rendered_for(job.as_ref(), order, request_id);
         let Ok(rendered) = tokio::time::timeout(PENDING_AFTER, rendering).await else {
             return Ok(PillarPart::PENDING);
         };
@@ -83,33 +91,35 @@ impl Pillars {
         Ok(PillarPart { digest: entry.digest.into(), len: entry.encoded.len() as u64, bytes })
     }
 
-    /// Decides what the request of a minion may choose.
+    /// Builds the render request for `minion`. This decides which revisions to use, and whether the
+    /// `pillarenv` and the job's `pillar=` argument are trusted.
     async fn order(
         &self,
         minion: &MinionId,
         job: Option<&Job>,
         environment: Option<Environment>,
     ) -> Result<Order, Unrendered> {
-        let named = job.and_then(|job| job.revisions.as_ref());
-        if named.is_none() {
+        let job_revisions = job.and_then(|job| job.revisions.as_ref());
+        if job_revisions.is_none() {
             self.catch_up().await?;
         }
 
-        // The grains are read first: a revision that is current afterwards was not replaced before
-        // they were claimed.
+        // Read the grains before the revisions. A revision that is current afterwards cannot have
+        // been replaced before the minion reported these grains.
         let grains = Some(self.master.tables().grains(minion)?);
-        let revisions = match named {
-            Some(named) => self.require(named.pillar.clone()).await?,
+        let revisions = match job_revisions {
+            Some(job_revisions) => self.require(job_revisions.pillar.clone()).await?,
             None => self.current().await?,
         };
 
+        // The `pillarenv` counts as an admin's choice only if an admin's job names the same one.
         let environment = environment.map(|name| name.to_string());
-        let of_admin = job.filter(|job| job.by_admin);
-        let admins_environment = of_admin.and_then(|job| job.keywords.get("pillarenv")?.as_str());
+        let admin_job = job.filter(|job| job.by_admin);
+        let admins_environment = admin_job.and_then(|job| job.keywords.get("pillarenv")?.as_str());
         let is_environment_of_admin = admins_environment == environment.as_deref();
 
-        let trusted = if self.master.config.trusts_job_pillar { job } else { of_admin };
-        let given = trusted
+        let trusted_job = if self.master.config.trusts_job_pillar { job } else { admin_job };
+        let job_pillar = trusted_job
             .and_then(|job| job.keywords.get("pillar")?.as_object().cloned())
             .unwrap_or_default();
         Ok(Order {
@@ -117,64 +127,68 @@ impl Pillars {
             revisions,
             environment,
             is_environment_of_admin,
-            given,
+            given: job_pillar,
             grains,
         })
     }
 
-    /// Renders `order`, which has the minion's present grains. If the tree has changed since `job`
-    /// was opened, a top file that an admin has corrected meanwhile must not answer to grains that
-    /// are newer than the job.
+    /// Renders `order`, which has the minion's current grains, for `job`.
+    ///
+    /// If the pillar tree has changed since the job was opened, an admin may have corrected a top
+    /// file. The minion must not exploit the old top file with grains that are newer than the job.
+    /// In that case, this function uses the older grains, unless the new ones are harmless. It
+    /// fails if the older grains are unknown and the pillar depends on grains.
     async fn rendered_for(
         &self,
         job: Option<&Job>,
         order: Order,
-        asked: u64,
+        request_id: u64,
     ) -> Result<Arc<Rendered>, Unrendered> {
+        // The current grains are safe if the job uses the current pillar tree.
         let tables = self.master.tables();
         let current = tables.revisions().pillar;
         let Some(job) = job.filter(|job| job.revisions.is_some() && order.revisions != current)
         else {
-            return self.rendered(order, asked).await;
+            return self.rendered(order, request_id).await;
         };
 
-        let former = tables.grains_at(&order.minion, self.revisions_chosen(job)?)?;
-        let mut present = order.grains.clone().unwrap_or_default();
-        present.shift_remove(LABELS_GRAIN);
-        if former.as_ref() == Some(&present) {
-            return self.rendered(order, asked).await;
+        // They are also safe if they have not changed since the job's revisions were chosen.
+        let former_grains = tables.grains_at(&order.minion, self.revisions_chosen(job)?)?;
+        let mut current_grains = order.grains.clone().unwrap_or_default();
+        current_grains.shift_remove(LABELS_GRAIN);
+        if former_grains.as_ref() == Some(&current_grains) {
+            return self.rendered(order, request_id).await;
         }
 
-        // A run that sets a grain expects it to count. It may, if no file that this pillar reads
-        // has changed. The cache then finds the rendering of the current tree for the job's
-        // revisions too.
+        // A job that sets a grain expects it to take effect. That is safe if no file that this
+        // pillar reads has changed. In that case, the cached rendering of the current tree is also
+        // valid for the job's revisions.
         let at_current = Order { revisions: self.require(current).await?, ..order.clone() };
-        match self.rendered(at_current, asked).await {
-            Ok(newest)
-                if self
-                    .look_up(order.clone(), asked)
-                    .await?
-                    .is_some_and(|own| own.digest == newest.digest) =>
-            {
-                return Ok(newest);
+        match self.rendered(at_current, request_id).await {
+            Ok(newest) => {
+                let cached = self.look_up(order.clone(), request_id).await?;
+                if cached.is_some_and(|cached| cached.digest == newest.digest) {
+                    return Ok(newest);
+                }
             }
-            Ok(_) | Err(Unrendered::Broken { .. }) => {}
-            Err(later @ Unrendered::Later(_)) => return Err(later),
+            Err(Unrendered::Broken { .. }) => {}
+            Err(temporary @ Unrendered::Later(_)) => return Err(temporary),
         }
 
-        if former.is_some() {
-            return self.rendered(Order { grains: former, ..order }, asked).await;
+        // Otherwise, use the grains that the minion had when the revisions were chosen.
+        if former_grains.is_some() {
+            return self.rendered(Order { grains: former_grains, ..order }, request_id).await;
         }
 
         // The former grains are unknown, so only a pillar that does not depend on grains is safe.
+        // Render it with and without grains, and compare.
         let only_id = Map::from_iter([("id".to_owned(), order.minion.as_str().into())]);
         let without_grains =
-            self.rendered(Order { grains: Some(only_id), ..order.clone() }, asked).await;
-        match (without_grains, self.rendered(order, asked).await) {
+            self.rendered(Order { grains: Some(only_id), ..order.clone() }, request_id).await;
+        match (without_grains, self.rendered(order, request_id).await) {
             (Ok(without), Ok(with)) if without.digest == with.digest => Ok(without),
-            (Err(later @ Unrendered::Later(_)), _) | (_, Err(later @ Unrendered::Later(_))) => {
-                Err(later)
-            }
+            (Err(temporary @ Unrendered::Later(_)), _)
+            | (_, Err(temporary @ Unrendered::Later(_))) => Err(temporary),
             (Ok(_) | Err(Unrendered::Broken { .. }), Ok(_) | Err(Unrendered::Broken { .. })) => {
                 let jid = job.jid;
                 Err(Unrendered::plainly(format!(
@@ -185,8 +199,8 @@ impl Pillars {
         }
     }
 
-    /// Returns when the revisions of `job` were chosen: a job that applies a plan has those of the
-    /// plan.
+    /// Returns the time at which the pillar revisions of `job` were chosen. This is when the job
+    /// was opened or, for a job that applies a plan, when the plan was made.
     fn revisions_chosen(&self, job: &Job) -> Result<LogicalTime, Unrendered> {
         if job.function != APPLY_PLAN {
             return Ok(job.opened);
@@ -195,24 +209,26 @@ impl Pillars {
         let id = job.arguments.first().and_then(|id| id.as_str()?.parse::<PlanId>().ok());
         let plan = id.map(|id| self.master.tables().signed_job(&id.jid)).transpose()?.flatten();
 
-        // It comes from the replicated state, whose jobs a master has checked. Of a plan that is
-        // forgotten, no grains are known.
+        // The plan comes from the replicated state, so a master has already verified its signature.
+        // If the plan was pruned, time zero is returned, for which no grains are known.
         Ok(plan.and_then(|signed| signed.peek().ok()).map_or(LogicalTime::ZERO, |plan| plan.opened))
     }
 
+    /// Returns the job `jid` if it still waits for a return from the minion `ordinal`, and fails
+    /// otherwise. Catches up with the leader first if this master does not know that yet.
     async fn owed_job(&self, jid: JobId, ordinal: Ordinal) -> Result<Job, Unrendered> {
         let tables = self.master.tables();
-        let is_owed = || {
+        let awaits_return = || {
             tables
                 .progress_of(&jid, ordinal)
                 .map(|row| matches!(row, Some((Progress::Waiting | Progress::Accepted, _))))
         };
-        if !is_owed()? {
+        if !awaits_return()? {
             self.catch_up().await?;
         }
 
-        // It comes from the truth, whose jobs a master has checked.
-        let job = if is_owed()? {
+        // The job comes from the replicated state, so a master has already verified its signature.
+        let job = if awaits_return()? {
             tables.signed_job(&jid)?.and_then(|signed| signed.peek().ok())
         } else {
             None
@@ -224,6 +240,7 @@ impl Pillars {
         })
     }
 
+    /// Waits until this master has applied all committed log entries.
     async fn catch_up(&self) -> Result<(), Unrendered> {
         let confirmed = self.master.files.consensus().confirm(CATCH_UP_WITHIN).await;
         confirmed.map(drop).map_err(|error| Unrendered::Later(error.to_string()))

@@ -1,4 +1,5 @@
-//! The pillar tree at one revision of each environment, in memory as far as it was read.
+//! A read-only view of the pillar tree at one revision of each environment, which caches the files
+//! that were read.
 
 use parking_lot::RwLock;
 use saltern_fileserver::Files;
@@ -11,13 +12,14 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-/// Bytes of files that a snapshot keeps. Further ones are read each time.
+/// The total size of the files that a snapshot caches, in bytes. Further files are read from the
+/// repository each time.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 
-/// One revision of each environment.
+/// The git commit of each pillar environment.
 pub(crate) type Revisions = BTreeMap<Environment, ObjectId>;
 
-/// All of its methods may block.
+/// The files of the pillar tree at one revision of each environment. All methods may block.
 pub(crate) struct Snapshot {
     pub revisions: Revisions,
     files: Files,
@@ -51,7 +53,7 @@ impl Snapshot {
         })
     }
 
-    /// The id of a file's content; `None` if there is no such file.
+    /// Returns the git object id of the file at `path`, or `None` if there is no such file.
     pub(crate) fn id(&self, environment: &str, path: &str) -> io::Result<Option<ObjectId>> {
         let Some(view) = self.views.get(environment).filter(|_| split_path(path).is_ok()) else {
             return Ok(None);
@@ -62,11 +64,14 @@ impl Snapshot {
             .map(|entry| entry.id))
     }
 
-    /// Whether the repository has failed. Then errors are this master's, and not those of the tree.
+    /// Returns whether a read from the repository has failed. If so, a rendering error is this
+    /// master's fault and not a mistake in the pillar tree.
     pub(crate) fn is_damaged(&self) -> bool {
         self.damaged.load(Ordering::Relaxed)
     }
 
+    /// Converts the `result` of a repository read. An error marks this snapshot as damaged and is
+    /// reported to the file store.
     fn checked<T>(&self, result: Result<T, RepositoryError>) -> io::Result<T> {
         result.map_err(|error| {
             self.damaged.store(true, Ordering::Relaxed);
@@ -87,13 +92,10 @@ impl Tree for Snapshot {
             return Ok(Some(content.clone()));
         }
 
+        // Check the size first, so that a huge file is never loaded.
         let repository = self.files.repository(TreeKind::Pillar);
-        if self
-            .checked(repository.infos(&[id]))?
-            .iter()
-            .flatten()
-            .any(|info| info.size > PILLAR_BYTES_MAX as u64)
-        {
+        let infos = self.checked(repository.infos(&[id]))?;
+        if infos.iter().flatten().any(|info| info.size > PILLAR_BYTES_MAX as u64) {
             return Err(io::Error::other(format!(
                 "{path} has more than {PILLAR_BYTES_MAX} bytes: serve it as a file"
             )));

@@ -1,14 +1,15 @@
-//! The right to use a worker, a processor and much memory, which a rendering gives up while it
-//! waits for a server.
+//! The permit that a pillar rendering needs to use a worker process, a CPU and a lot of memory. A
+//! rendering releases it while it waits for an external server.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 
+/// A rendering's permit to compute. It can be released temporarily while the rendering waits.
 pub(crate) struct Turn {
     permit: Mutex<Option<OwnedSemaphorePermit>>,
-    /// Where the permit goes once it is not to be given up any more.
+    /// The permit after `hold` was called. It stays here until the rendering finishes.
     held: Mutex<Vec<OwnedSemaphorePermit>>,
 }
 
@@ -17,18 +18,19 @@ impl Turn {
         Self { permit: Mutex::new(permit), held: Mutex::default() }
     }
 
-    /// Keeps it to the end, also while waiting.
+    /// Keeps the permit until the rendering finishes, even while it waits.
     pub(crate) fn hold(&self) {
         let permit = self.permit.lock().take();
         self.held.lock().extend(permit);
     }
 
-    /// Leaves the turn to others during `wait`, and blocks until it has one again.
+    /// Releases the permit while `wait` runs, then blocks until it gets a permit again. After
+    /// `hold`, this only runs `wait`.
     pub(crate) fn yield_during<T>(&self, runtime: &Handle, wait: impl FnOnce() -> T) -> T {
         let mut permit = self.permit.lock();
-        let turns = permit.take().map(|given_up| Arc::clone(given_up.semaphore()));
+        let semaphore = permit.take().map(|released| Arc::clone(released.semaphore()));
         let result = wait();
-        *permit = turns.and_then(|turns| runtime.block_on(turns.acquire_owned()).ok());
+        *permit = semaphore.and_then(|semaphore| runtime.block_on(semaphore.acquire_owned()).ok());
         result
     }
 }

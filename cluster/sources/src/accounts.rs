@@ -1,4 +1,4 @@
-//! The space that each token uses in the repositories of this master.
+//! Tracks how much space each API token uses in this master's repositories.
 
 use parking_lot::Mutex;
 use saltern_wire::files::TreeKind;
@@ -6,20 +6,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// An upper bound of the bytes that each token uses of each repository.
+/// An upper bound on the bytes that each token uses in each repository, by tree and token name.
 #[derive(Default)]
 pub(crate) struct Accounts(Mutex<BTreeMap<(TreeKind, String), Account>>);
 
+/// The space that one token uses in one repository.
 struct Account {
-    /// How often garbage had been collected when the account was opened. The next collection ends
-    /// it.
+    /// The number of garbage collections before this account was created. The next collection
+    /// invalidates the account.
     collections: u64,
     used_bytes: Arc<AtomicU64>,
 }
 
 impl Accounts {
-    /// Returns the counter of the token `name`. It starts at zero once garbage has been collected
-    /// more often than before.
+    /// Returns the shared counter of the bytes that the token `name` uses in the repository of
+    /// `tree`.
+    ///
+    /// `collections` is the number of garbage collections so far. After each new collection, the
+    /// counters of that tree start again at zero.
     pub(crate) fn used_bytes(
         &self,
         tree: TreeKind,
@@ -27,7 +31,9 @@ impl Accounts {
         collections: u64,
     ) -> Arc<AtomicU64> {
         let mut accounts = self.0.lock();
-        accounts.retain(|(of, _), account| *of != tree || account.collections >= collections);
+        accounts.retain(|(account_tree, _), account| {
+            *account_tree != tree || account.collections >= collections
+        });
         let account = accounts.entry((tree, name.to_owned()));
         Arc::clone(
             &account

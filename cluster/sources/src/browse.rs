@@ -1,7 +1,7 @@
-//! Revisions as operators read them: lists, content and differences.
+//! Lets operators browse revisions: file lists, file content and diffs.
 //!
-//! Lists and differences come in pages, sorted by path, because an answer stays in memory until its
-//! client has read it.
+//! Lists and diffs are returned in pages, sorted by path, because a response stays in memory until
+//! the client has read it.
 
 use crate::publish::{Pusher, Sources, invalid, no_environment};
 use saltern_repository::layer::{self, Checked};
@@ -16,42 +16,45 @@ use std::time::Duration;
 use tokio::io::DuplexStream;
 use tokio_util::io::SyncIoBridge;
 
-/// Largest file whose lines are compared, in bytes.
+/// The size in bytes of the largest file for which a line diff is computed.
 const DIFF_FILE_BYTES_MAX: u64 = 256 * 1024;
 
-/// Files of one answer whose lines are compared.
+/// The maximum number of files in one response that get a line diff.
 const DIFFS_MAX: usize = 100;
 
-/// Bytes of diffs after which no further lines are compared for an answer.
+/// The total size of line diffs, in bytes, after which a response gets no further ones.
 const DIFFS_BYTES_MAX: usize = 2 << 20;
 
-/// About the most bytes of JSON in one page. Even with the longest paths, a page that is not the
-/// last has over 1,000 entries.
+/// The approximate maximum size of one page as JSON, in bytes. Even with the longest paths, every
+/// page but the last has over 1,000 entries.
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
-/// The JSON of one [`FileView`] without its path, in bytes.
+/// The approximate size of one [`FileView`] as JSON, without its path, in bytes.
 const VIEW_BYTES: usize = 100;
 
-/// After this time the diff of one file is correct, but not the shortest.
+/// The time limit for computing the line diff of one file. If it runs out, the diff is still
+/// correct but may not be the shortest.
 const DIFF_WITHIN: Duration = Duration::from_millis(50);
 
-/// Fewest digits that name a revision.
+/// The minimum number of hex digits in a commit id prefix that selects a revision.
 const DIGITS_MIN: usize = 4;
 
-/// One environment, for one reader.
+/// Read-only access to the revisions of one environment, on behalf of one operator.
 pub struct Browser<'a> {
-    /// This master's.
+    /// This master's shared state for file sources.
     pub sources: &'a Arc<Sources>,
-    /// Who reads.
+    /// The operator who is reading, with their permissions.
     pub reader: Pusher,
-    /// Files or pillar.
+    /// The tree that the environment belongs to: files or pillar.
     pub tree: TreeKind,
-    /// Which environment.
+    /// The environment to browse.
     pub environment: Environment,
 }
 
 impl Browser<'_> {
-    /// Its usable revisions, newest first.
+    /// Returns the environment's recent revisions, newest first.
+    ///
+    /// Fails with `NotFound` if the environment does not exist.
     pub fn log(&self) -> Result<Vec<FileRevision>, ApiError> {
         let record = self.sources.consensus().tables().environment(self.tree, &self.environment);
         Ok(record
@@ -61,8 +64,12 @@ impl Browser<'_> {
             .collect())
     }
 
-    /// One page of what stands at and below `path` in the revision whose id begins with `at`, or in
-    /// the current one. It begins behind the path `after`.
+    /// Returns one page of the files and directories at or below `path`, starting after the path
+    /// `after`. `at` is a prefix of the revision's id, or `None` for the current revision.
+    ///
+    /// Fails with `NotFound` if the environment, revision or path does not exist, and with
+    /// `Invalid` if the path is malformed. Fails with `Forbidden` if the operator may not read the
+    /// tree, and with `Busy` if this master is overloaded or is missing the revision.
     pub async fn list(
         &self,
         at: Option<&str>,
@@ -80,17 +87,23 @@ impl Browser<'_> {
         if found.is_empty() && must_exist { Err(self.no_file(&path)) } else { Ok(found) }
     }
 
-    /// The size and content of a file. The content comes while the future runs, and ends early
-    /// after a failure.
+    /// Opens the file `path` in the revision whose id begins with `at`, or in the current revision.
+    ///
+    /// Returns the file's size, a stream of its content, and a future that the caller must run to
+    /// fill the stream. If reading fails midway, the stream ends early.
+    ///
+    /// Fails with `NotFound` if the environment, revision or file does not exist, with `Forbidden`
+    /// if the operator may not read the tree, and with `Busy` if this master is overloaded or is
+    /// missing the revision.
     pub async fn content(
         &self,
         at: Option<&str>,
         path: &str,
     ) -> Result<(u64, DuplexStream, impl Future<Output = ()> + use<>), ApiError> {
         let commit = self.find(at)?.0;
-        let wanted = path.to_owned();
-        let look = move |repository: &Arc<dyn Repository>| {
-            let entry = View::open(Arc::clone(repository), commit)?.entry(&wanted)?;
+        let file_path = path.to_owned();
+        let find_id_and_size = move |repository: &Arc<dyn Repository>| {
+            let entry = View::open(Arc::clone(repository), commit)?.entry(&file_path)?;
             let Some(file) = entry.filter(|entry| entry.kind.is_file()) else { return Ok(None) };
             Ok(Some((
                 file.id,
@@ -98,8 +111,11 @@ impl Browser<'_> {
             )))
         };
 
-        let (id, size) = self.read(&[commit], look).await?.ok_or_else(|| self.no_file(path))?;
-        let turn = self.sources.turn_to_read(&self.reader, self.tree).await?;
+        let (id, size) =
+            self.read(&[commit], find_id_and_size).await?.ok_or_else(|| self.no_file(path))?;
+
+        // The copy streams the blob through a pipe, and holds a read slot until it ends.
+        let slot = self.sources.turn_to_read(&self.reader, self.tree).await?;
         let (content, writer) = tokio::io::duplex(256 * 1024);
 
         let sources = Arc::clone(self.sources);
@@ -108,7 +124,8 @@ impl Browser<'_> {
         let copy = async move {
             let copied =
                 sources.with(tree, move |repository| match repository.copy(id, &mut writer) {
-                    // A reader that went away is no reason to verify the repository.
+                    // Ignore I/O errors, because a client that disconnected is no reason to verify
+                    // the repository.
                     Err(RepositoryError::Io(_)) => Ok(()),
                     other => other,
                 });
@@ -116,14 +133,21 @@ impl Browser<'_> {
             if let Err(failure) = copied.await {
                 tracing::warn!(%failure, "a file was not sent to its end");
             }
-            drop(turn);
+            drop(slot);
         };
 
         Ok((size, content, copy))
     }
 
-    /// The files that differ between `from` (by default the revision before `to`) and `to` (by
-    /// default the current one). Returns one page, which begins behind the path `after`.
+    /// Returns one page of the files that differ between two revisions, starting after the path
+    /// `after`.
+    ///
+    /// `from` and `to` are prefixes of revision ids. `to` defaults to the current revision, and
+    /// `from` to the revision before `to`.
+    ///
+    /// Fails with `NotFound` if the environment or a revision does not exist, with `Forbidden` if
+    /// the operator may not read the tree, and with `Busy` if this master is overloaded or is
+    /// missing a revision.
     pub async fn diff(
         &self,
         from: Option<&str>,
@@ -138,29 +162,33 @@ impl Browser<'_> {
         .await
     }
 
+    /// Runs `read` on the repository, after checking that the operator may read the tree and that
+    /// this master holds `commits`.
     async fn read<T: Send + 'static>(
         &self,
         commits: &[ObjectId],
         read: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
     ) -> Result<T, ApiError> {
-        let turn = self.sources.turn_to_read(&self.reader, self.tree).await?;
+        let slot = self.sources.turn_to_read(&self.reader, self.tree).await?;
         for commit in commits {
             self.sources.files.require(self.tree, *commit).await?;
         }
-        // The turn goes with the work, which outlives a request that is cancelled.
-        let work = move |repository: &Arc<dyn Repository>| read(repository).inspect(|_| drop(turn));
+        // Move the slot into the work, which continues even if the request is cancelled.
+        let work = move |repository: &Arc<dyn Repository>| read(repository).inspect(|_| drop(slot));
         self.sources.walk(self.tree, Some(&self.reader.actor), work).await
     }
 
-    /// The revision that `digits` name, and the one before it.
+    /// Returns the revision whose id begins with `digits`, or the current one for `None`, together
+    /// with its predecessor if there is one. Fails with `NotFound` unless exactly one revision
+    /// matches.
     fn find(&self, digits: Option<&str>) -> Result<(ObjectId, Option<ObjectId>), ApiError> {
         let log: Vec<ObjectId> = self.log()?.iter().map(|revision| revision.commit).collect();
         let Some(digits) = digits else { return Ok((log[0], log.get(1).copied())) };
-        let fits = |commit: &ObjectId| {
+        let has_prefix = |commit: &ObjectId| {
             digits.len() >= DIGITS_MIN && commit.to_string().starts_with(digits)
         };
-        match log.iter().position(fits) {
-            Some(at) if log.iter().all(|other| *other == log[at] || !fits(other)) => {
+        match log.iter().position(has_prefix) {
+            Some(at) if log.iter().all(|other| *other == log[at] || !has_prefix(other)) => {
                 Ok((log[at], log.get(at + 1).copied()))
             }
             _ => Err(self.not_found(&format!("single revision {digits:?}"), "log")),
@@ -171,16 +199,18 @@ impl Browser<'_> {
         self.not_found(&format!("file {path:?}"), "list")
     }
 
-    fn not_found(&self, what: &str, verb: &str) -> ApiError {
+    /// Builds a `NotFound` error for `what` that points the operator to
+    /// `saltern files <subcommand>`.
+    fn not_found(&self, what: &str, subcommand: &str) -> ApiError {
         let Self { tree, environment, .. } = self;
         ApiError::new(
             ApiErrorCode::NotFound,
-            format!("{tree}/{environment} has no {what}: see `saltern files {verb}`"),
+            format!("{tree}/{environment} has no {what}: see `saltern files {subcommand}`"),
         )
     }
 }
 
-/// All files and directories of a revision.
+/// The complete listing of a revision's files and directories, with their sizes and modes.
 struct Described {
     checked: Checked,
     modes: Modes,
@@ -192,7 +222,7 @@ impl Described {
         Ok(Self { checked: layer::check(&view)?, modes: view.modes()? })
     }
 
-    /// The paths that sort behind `after`, in their order.
+    /// Returns the paths that sort after `after`, in ascending order.
     fn paths_after(&self, after: &str) -> impl Iterator<Item = &str> {
         self.checked
             .listing
@@ -200,6 +230,8 @@ impl Described {
             .map(|(path, _)| path.as_str())
     }
 
+    /// Returns the API representation of the file or directory at `path`, or `None` if there is
+    /// none.
     fn view(&self, path: &str) -> Option<FileView> {
         let entry = self.checked.listing.get(path)?;
         let mode = format!("{:04o}", self.modes.of(path, entry.kind));
@@ -212,6 +244,8 @@ impl Described {
     }
 }
 
+/// Returns one page of the entries of `commit` that are at or below the path `top` and sort after
+/// `after`. An empty `top` selects the entire revision.
 fn list_page(
     repository: &Arc<dyn Repository>,
     commit: ObjectId,
@@ -237,6 +271,9 @@ fn list_page(
     Ok(page)
 }
 
+/// Returns one page of the files that differ between the revisions `from` and `to`, starting after
+/// the path `after`. Without `from`, every file counts as added. The first small text files also
+/// get a unified diff.
 fn changes(
     repository: &Arc<dyn Repository>,
     from: Option<ObjectId>,
@@ -245,6 +282,8 @@ fn changes(
 ) -> Result<Vec<FileChange>, RepositoryError> {
     let older = from.map(|from| Described::of(repository, from)).transpose()?;
     let newer = Described::of(repository, to)?;
+
+    // Merge the paths of both revisions into one sorted list.
     let mut paths: Vec<&str> =
         older.iter().chain([&newer]).flat_map(|all| all.paths_after(after)).collect();
     paths.sort();
@@ -254,12 +293,14 @@ fn changes(
     let mut page_bytes = 0;
     let mut diffs_bytes = 0;
     for path in paths {
+        // Directories have no size, and are treated as absent.
         let [old, new] = [older.as_ref(), Some(&newer)]
             .map(|all| all?.view(path).filter(|file| file.size.is_some()));
         if old == new {
             continue;
         }
 
+        // Compute a line diff if both versions are small text files and the page's limits allow it.
         let compares_lines = page.len() < DIFFS_MAX && diffs_bytes < DIFFS_BYTES_MAX;
         let texts = if compares_lines {
             text(repository, old.as_ref())?.zip(text(repository, new.as_ref())?)
@@ -278,7 +319,7 @@ fn changes(
         diffs_bytes += diff.as_ref().map_or(0, String::len);
         page.push(FileChange { path: path.into(), old, new, diff });
 
-        // A change names its path three times.
+        // A change contains its path three times: in itself, and in the old and the new file.
         page_bytes += 3 * (path.len() + VIEW_BYTES);
         if page_bytes >= PAGE_BYTES_MAX {
             break;
@@ -288,7 +329,8 @@ fn changes(
     Ok(page)
 }
 
-/// The content of `file` if it is a small text. A file that is absent has no lines.
+/// Returns the content of `file` for a line diff, or `None` if it is too large or not text. An
+/// absent file counts as empty.
 fn text(
     repository: &Arc<dyn Repository>,
     file: Option<&FileView>,

@@ -1,5 +1,5 @@
-//! What a revision has to pass before it is offered to the other masters. Only files that changed
-//! are read.
+//! Builds a new revision from its layers and checks it before it is offered to the other masters.
+//! Only files that changed are read.
 
 use saltern_pillar::Pillars;
 use saltern_repository::layer::{self, Checked};
@@ -12,39 +12,40 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Most findings of one kind that are told.
+/// The maximum number of errors or warnings of one kind that are reported.
 pub(crate) const FINDINGS_MAX: usize = 20;
 
-/// How a pointer of Git LFS begins, and how many bytes it has.
+/// The first bytes of a Git LFS pointer file, and the range of its size in bytes.
 const LFS_POINTER: (&[u8], RangeInclusive<u64>) =
     (b"version https://git-lfs.github.com/spec/", 120..=200);
 
-/// Largest SLS file that is parsed, in bytes.
+/// The size in bytes of the largest SLS file whose syntax is checked.
 const SLS_BYTES_MAX: u64 = 128 * 1024;
 
-/// After this time the remaining files of a revision are not checked: a push must not hold a worker
-/// for hours.
+/// The time limit for checking the files of a revision. The remaining files are skipped with a
+/// warning, so that a push cannot occupy a worker for hours.
 const CHECK_WITHIN: Duration = Duration::from_secs(300);
 
-/// A revision that is yet to be made.
+/// The inputs for building and checking a new revision.
 pub(crate) struct Candidate {
-    /// In the order of the overlay.
+    /// All sources of the new revision, in overlay order.
     pub(crate) sources: Vec<Source>,
-    /// The kind of those that changed.
+    /// The kind of the sources that changed.
     pub(crate) changed: SourceKind,
-    /// The current revision, if it is here.
+    /// The environment's current revision, if this master holds it.
     pub(crate) current: Option<ObjectId>,
     /// Globs of SLS files whose syntax is not checked.
     pub(crate) unchecked: Vec<String>,
-    /// Whether findings go to readers who may not see the files, so that they must not quote them.
+    /// Whether errors must not quote file content, because they are shown to operators who may not
+    /// read the files.
     pub(crate) is_confidential: bool,
-    /// Its workers parse the SLS files.
+    /// The pillar service, whose workers parse the SLS files.
     pub(crate) pillars: Pillars,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-/// A revision that is stored and keeps the limits of a tree. The content of its files is yet to be
-/// checked.
+/// A revision that has been stored and is within the size limits of a tree, but whose file content
+/// has not been checked yet.
 pub(crate) struct Built {
     candidate: Candidate,
     revision: ObjectId,
@@ -52,7 +53,8 @@ pub(crate) struct Built {
     warnings: Vec<String>,
 }
 
-/// A changed file that is an SLS file, or has the size of a pointer of Git LFS.
+/// A changed file whose content must be checked, because it is an SLS file or has the size of a Git
+/// LFS pointer.
 struct ChangedFile {
     path: String,
     id: ObjectId,
@@ -60,7 +62,10 @@ struct ChangedFile {
 }
 
 impl Built {
-    /// Reads the changed files. Returns the revision and its warnings.
+    /// Checks the changed files for SLS syntax errors and Git LFS pointers. Returns the revision's
+    /// id and its warnings.
+    ///
+    /// Fails with `Refused`, listing the problems, if any file fails the check.
     pub(crate) fn check_content(
         self,
         repository: &dyn Repository,
@@ -95,24 +100,26 @@ impl Built {
 }
 
 impl Candidate {
-    /// Stores the revision, and holds it to the limits of a tree. At most two listings are in
-    /// memory at a time.
+    /// Overlays the layers into a revision, stores it, and checks it against the size limits of a
+    /// tree. At most two file listings are in memory at a time.
     pub(crate) fn build(self, repository: &Arc<dyn Repository>) -> Result<Built, RepositoryError> {
         let open = |commit| View::open(Arc::clone(repository), commit);
-        let all: Vec<_> = self.sources.iter().map(|source| source.layer).collect();
-        let own = self.sources.iter().filter(|source| source.kind == self.changed);
-        let own: Vec<_> = own.map(|source| source.layer).collect();
+        let all_layers: Vec<_> = self.sources.iter().map(|source| source.layer).collect();
+        let changed_layers = self.sources.iter().filter(|source| source.kind == self.changed);
+        let changed_layers: Vec<_> = changed_layers.map(|source| source.layer).collect();
 
-        // The overlay relies on the limits of its layers.
-        if all.len() > 1 {
-            for layer in &own {
+        // Check the new layers first, because the overlay assumes that each layer is within the
+        // limits.
+        if all_layers.len() > 1 {
+            for layer in &changed_layers {
                 layer::check(&open(*layer)?)?;
             }
         }
 
-        let revision = overlay(&**repository, &all)?;
+        let revision = overlay(&**repository, &all_layers)?;
         let checked = layer::check(&open(revision)?)?;
 
+        // Compare with the current revision to find the files whose content needs checking.
         let before = self
             .current
             .map(|current| open(current)?.list_uncached())
@@ -121,9 +128,10 @@ impl Candidate {
         let (to_check, mut warnings) = self.changed_files(&checked, &before);
         drop(before);
 
-        if !own.is_empty() && own.len() < all.len() {
-            let own = open(overlay(&**repository, &own)?)?.list_uncached()?;
-            let hidden = own.iter().filter(|(path, entry)| {
+        // Warn about files of the changed sources that another source overrides.
+        if !changed_layers.is_empty() && changed_layers.len() < all_layers.len() {
+            let changed_layers = open(overlay(&**repository, &changed_layers)?)?.list_uncached()?;
+            let hidden = changed_layers.iter().filter(|(path, entry)| {
                 entry.kind.is_file() && checked.listing.get(*path) != Some(entry)
             });
             let warn = |(path, _)| {
@@ -135,8 +143,8 @@ impl Candidate {
         Ok(Built { candidate: self, revision, to_check, warnings })
     }
 
-    /// Returns the changed files whose content is to be checked, and warnings of those that are too
-    /// large for it.
+    /// Compares the new listing with the previous one. Returns the changed files whose content must
+    /// be checked, and warnings for SLS files that are too large to check.
     fn changed_files(&self, now: &Checked, before: &Listing) -> (Vec<ChangedFile>, Vec<String>) {
         let mut to_check = Vec::new();
         let mut warnings = Vec::new();
@@ -160,6 +168,8 @@ impl Candidate {
         (to_check, warnings)
     }
 
+    /// Checks the content of one file. Returns an error message if it is a Git LFS pointer or an
+    /// SLS file with a syntax error, and `None` if it is fine.
     fn finding(&self, path: &str, content: &[u8], is_sls: bool) -> std::io::Result<Option<String>> {
         if content.starts_with(LFS_POINTER.0) {
             return Ok(Some(format!(

@@ -1,4 +1,5 @@
-//! The tasks that follow configured directories and remotes, and report what keeps them from it.
+//! The background tasks that watch the configured directories and git remotes, publish their
+//! changes, and report problems with them.
 
 use crate::check::FINDINGS_MAX;
 use crate::publish::{Sources, invalid};
@@ -19,26 +20,31 @@ use tokio::sync::{Mutex, Notify};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How often a master that has remotes looks whether it leads; also the shortest pause between two
-/// rounds.
+/// The interval at which a master with git remotes checks whether it is the leader and should fetch
+/// them. This is also the minimum pause between two fetches.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How often a source that has lost its key is looked for again.
+/// The interval at which orphaned sources are checked again while there are any. A source is
+/// orphaned if it is still served but is no longer in this master's configuration.
 const ORPHANS_EVERY: Duration = Duration::from_secs(5);
 
-/// The configured sources of this master.
+/// The watchers of the directories and git remotes in this master's configuration.
 pub struct Followers {
-    /// What they publish through.
+    /// The shared state through which the watchers publish changes.
     pub sources: Arc<Sources>,
+    /// The name of this master.
     master: String,
     watched: Vec<Mutex<Watched>>,
     remotes: Vec<Mutex<Remotes>>,
+    /// The signal that a webhook has requested a fetch of the remotes.
     webhook: Notify,
 }
 
 impl Followers {
-    /// Starts a task for each watched environment, and one for all remotes. What is `private` is
-    /// not published even if a watched directory contains it.
+    /// Starts one task for each environment with watched directories, one for all git remotes, and
+    /// one that reports orphaned sources.
+    ///
+    /// The paths in `private` are never published, even if a watched directory contains them.
     pub fn start(
         sources: Arc<Sources>,
         credentials: &Arc<Credentials>,
@@ -46,7 +52,8 @@ impl Followers {
         tasks: &TaskTracker,
         stop: &CancellationToken,
     ) -> Arc<Self> {
-        // A directory of keys or backups may be created after the master has started.
+        // Accept paths that do not exist yet, because a directory for keys or backups may be
+        // created after the master has started.
         let resolve = |path: &PathBuf| {
             path.canonicalize().ok().or_else(|| path.is_absolute().then(|| path.clone()))
         };
@@ -61,6 +68,7 @@ impl Followers {
             private: private.clone(),
         };
 
+        // Create a watcher for each environment with directories, and for each tree with remotes.
         let mut watched = Vec::new();
         let mut remotes = Vec::new();
         for tree in TreeKind::ALL {
@@ -92,13 +100,15 @@ impl Followers {
         this
     }
 
-    /// Has the remotes asked soon. False if this master has none.
+    /// Requests a fetch of the git remotes in the background. Returns `false` if this master has no
+    /// remotes.
     pub fn handle_webhook(&self) -> bool {
         self.webhook.notify_one();
         !self.remotes.is_empty()
     }
 
-    /// Reads this master's directories and asks the remotes now. Gives what went wrong.
+    /// Fetches the git remotes and scans this master's directories now, and publishes any changes.
+    /// Returns a message for each problem.
     pub async fn update(&self) -> Vec<String> {
         let mut failures = self.update_remotes().await;
         for watched in &self.watched {
@@ -113,11 +123,13 @@ impl Followers {
         problems
     }
 
-    /// Returns the watched directories whose master is not among the `reachable` ones.
+    /// Returns the `file_roots` and `pillar_roots` whose watching master is not in `reachable`.
     pub fn unwatched_roots(&self, reachable: &BTreeSet<MasterId>) -> Vec<UnwatchedRoots> {
         UnwatchedRoots::find(self.sources.consensus(), reachable)
     }
 
+    /// Repeatedly scans the directories of `self.watched[index]` and publishes their changes, while
+    /// this master is in contact with a quorum. Never returns.
     async fn watch(self: Arc<Self>, index: usize) {
         loop {
             let mut watched = self.watched[index].lock().await;
@@ -130,25 +142,30 @@ impl Followers {
         }
     }
 
-    /// The leader asks by interval. So does another master while its last round failed, or that
-    /// report would stay for ever.
+    /// Fetches the git remotes after each webhook and, on the leader, at the configured interval.
+    /// Never returns.
+    ///
+    /// A follower also fetches at that interval while its last attempt failed. Otherwise its error
+    /// report would never be cleared.
     async fn poll(self: Arc<Self>) {
         let consensus = self.sources.consensus();
         let mut due = Duration::ZERO;
         loop {
-            let is_asked = tokio::time::timeout(LOOK_EVERY, self.webhook.notified()).await.is_ok();
-            let is_its_duty =
+            let webhook_called =
+                tokio::time::timeout(LOOK_EVERY, self.webhook.notified()).await.is_ok();
+            let should_poll =
                 consensus.quorum().leader == Some(consensus.id()) || self.remotes_failed().await;
-            if is_asked || (is_its_duty && consensus.clock().monotonic() >= due) {
+            if webhook_called || (should_poll && consensus.clock().monotonic() >= due) {
                 let failures = self.update_remotes().await;
-                let will_pass = |failure: &ApiError| {
+                let is_transient = |failure: &ApiError| {
                     matches!(
                         failure.code,
                         ApiErrorCode::NoQuorum | ApiErrorCode::Unknown | ApiErrorCode::Conflict
                     )
                 };
 
-                let pause = if failures.iter().any(will_pass) {
+                // Retry soon after a transient failure, and otherwise wait for the full interval.
+                let pause = if failures.iter().any(is_transient) {
                     LOOK_EVERY
                 } else {
                     self.sources.config.update_interval
@@ -159,6 +176,7 @@ impl Followers {
         }
     }
 
+    /// Returns whether the last update from the git remotes failed for either tree.
     async fn remotes_failed(&self) -> bool {
         let mut failed = false;
         for remotes in &self.remotes {
@@ -167,11 +185,15 @@ impl Followers {
         failed
     }
 
+    /// Publishes the changes in one environment's directories, records any failure for the cluster
+    /// status, and returns it.
     async fn update_dirs(&self, watched: &mut Watched) -> Vec<ApiError> {
         let failure = watched.update(&self.sources).await.err();
         self.report(watched.tree, &watched.key(), Vec::from_iter(failure))
     }
 
+    /// Fetches and publishes the git remotes of both trees, records the failures for the cluster
+    /// status, and returns them.
     async fn update_remotes(&self) -> Vec<ApiError> {
         let mut all = Vec::new();
         for remotes in &self.remotes {
@@ -183,8 +205,9 @@ impl Followers {
         all
     }
 
-    /// Reports sources that this master should follow and has no key for. It looks at its start and
-    /// after each election.
+    /// Reports orphaned sources, which this master should follow but no longer has in its
+    /// configuration. Checks at startup and after each election, and periodically while there are
+    /// any.
     async fn report_orphans(self: Arc<Self>) {
         let report = |tree| self.report(tree, "configuration", self.orphans(tree)).len();
         let mut elections = self.sources.consensus().group().leader_changes();
@@ -197,6 +220,9 @@ impl Followers {
         }
     }
 
+    /// Returns an error for each source in `tree` that is still served but that this master's
+    /// configuration no longer lists. These are directories that this master published, and git
+    /// remotes if it has none configured.
     fn orphans(&self, tree: TreeKind) -> Vec<ApiError> {
         let config = &self.sources.config;
         let mut orphans = Vec::new();
@@ -208,7 +234,7 @@ impl Followers {
             .iter()
             .filter(|record| record.tree == tree)
         {
-            let has_no_key = |source: &&Source| match source.kind {
+            let is_unconfigured = |source: &&Source| match source.kind {
                 SourceKind::Roots => {
                     source.master.as_ref() == Some(&self.master)
                         && !config.roots(tree).contains_key(&record.name)
@@ -217,7 +243,7 @@ impl Followers {
                 SourceKind::Push | SourceKind::Directory => false,
             };
 
-            for Source { kind, name, .. } in record.current.sources.iter().filter(has_no_key) {
+            for Source { kind, name, .. } in record.current.sources.iter().filter(is_unconfigured) {
                 let removal = removal(tree, &record.name, *kind);
                 orphans.push(invalid(format!(
                     "{name} is served, but this master does not follow it: add its key, \
@@ -229,7 +255,9 @@ impl Followers {
         orphans
     }
 
-    /// Replaces what `doctor` and `cluster status` say of `key`.
+    /// Replaces the problems that `saltern doctor` and `saltern cluster status` show for the
+    /// configuration key `key`. Returns the failures as shown: limited in number and length, and
+    /// prefixed with the key.
     fn report(&self, tree: TreeKind, key: &str, mut failures: Vec<ApiError>) -> Vec<ApiError> {
         failures.truncate(FINDINGS_MAX);
         for failure in &mut failures {

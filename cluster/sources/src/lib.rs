@@ -1,18 +1,21 @@
-//! How files and pillar get into the cluster, and how operators read them back.
+//! Brings files and pillar data into the cluster, and lets operators browse them.
+//!
+//! An environment can have several sources. Each source contributes a *layer*, which is a git
+//! commit with its files. A revision of the environment is the overlay of all its layers.
 //!
 //! ```text
 //!   git push ───────────── smart ──┐
 //!   saltern files push ─── upload ─┤ layers
-//!   file_roots ─────────── roots ──┼────────▶ publish: overlay ─▶ check ─▶ replicate and propose (cluster/fileserver)
-//!   gitfs_remotes ──────── remote ─┘
+//!   file_roots ─────────── roots ──┼────────▶ publish: overlay ─▶ check ─▶ replicate and propose
+//!   gitfs_remotes ──────── remote ─┘                                       (cluster/fileserver)
 //! ```
 //!
-//! **Invariants.** A change replaces all sources of one kind in one environment at once, and only
-//! those that its maker had seen. What is refused, unreadable or away leaves the former revision in
-//! place. Without configured sources nothing runs.
+//! A change replaces all sources of one kind in one environment at once, and only if they are still
+//! the ones that its author started from. If a source is rejected, unreadable or offline, the
+//! previous revision stays current. Without configured sources, nothing is scanned or fetched.
 //!
-//! **It refuses** to keep branches on disk: they are read from the truth, so they move by apply
-//! alone.
+//! Git branches are not stored on disk. They are derived from the replicated state, so they only
+//! move when a log entry is applied.
 
 mod accounts;
 pub mod browse;

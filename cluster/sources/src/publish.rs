@@ -1,4 +1,5 @@
-//! The one way from new layers to a current revision.
+//! Publishes new layers as the current revision of an environment. Every kind of source goes
+//! through this module, which also checks permissions and limits concurrent work.
 
 use crate::accounts::Accounts;
 use crate::check::{Candidate, FINDINGS_MAX};
@@ -17,26 +18,31 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a majority may take to say what is committed.
+/// The longest time to wait for a majority to confirm that this master is up to date.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
 
-/// How often an overlay is made anew because a source of another kind moved meanwhile.
+/// The maximum number of attempts to publish a change. An attempt is repeated if a source of
+/// another kind changed the environment meanwhile.
 const ATTEMPTS_MAX: u32 = 5;
 
-/// Pushes at one time, and reads: each has processes of git.
+/// The maximum number of concurrent pushes, and separately of concurrent reads. Each one runs git
+/// processes.
 const TRANSFERS_MAX: usize = 4;
 
-/// Transfers of one caller that wait for their turn, and for how long.
+/// The maximum number of transfers that one caller may have waiting for a slot, and the longest
+/// time that each waits.
 const WAITING_MAX: (usize, Duration) = (32, Duration::from_secs(30));
 
-/// Walks through a whole tree at one time. Each may take about 100 MiB of memory.
+/// The maximum number of concurrent walks through an entire tree. Each may use about 100 MiB of
+/// memory.
 const WALKS_MAX: usize = 2;
 
-/// Walks of one caller that wait for their turn. The master itself has one for each watched
-/// environment of both trees.
+/// The maximum number of tree walks that one caller may have waiting for a slot. The master itself
+/// may need one for each watched environment of both trees.
 const WALKS_WAITING_MAX: usize = 4 * ENVIRONMENTS_MAX;
 
-/// What all sources of a master share.
+/// The state that all file sources of a master share: the repositories, the configuration, and the
+/// limits on space and concurrency.
 pub struct Sources {
     pub(crate) files: Files,
     pub(crate) config: SourcesConfig,
@@ -48,40 +54,46 @@ pub struct Sources {
     walks: Turns,
 }
 
-/// An operator with its rights. They are checked early to spare work; apply checks them again.
+/// An operator who pushes or reads files, with their permissions. The permissions are checked early
+/// to avoid useless work, and the state machine checks them again.
 #[derive(Debug, Clone)]
 pub struct Pusher {
-    /// Who it is.
+    /// The operator's identity, as recorded in the log.
     pub actor: Actor,
-    /// What it may.
+    /// The operator's permissions.
     pub grant: Grant,
 }
 
-/// New sources of one kind for one environment.
+/// A request to replace all sources of one kind in one environment.
 pub(crate) struct Change {
     pub(crate) tree: TreeKind,
     pub(crate) environment: Environment,
     pub(crate) kind: SourceKind,
-    /// The sources of that kind as they were before the new ones were read.
+    /// The sources of this kind that the change is based on. The change fails with a conflict if
+    /// they have been replaced meanwhile.
     pub(crate) seen: Vec<Source>,
+    /// The new sources of this kind.
     pub(crate) sources: Vec<Source>,
+    /// A one-line description of the change.
     pub(crate) subject: String,
+    /// Whether the change needs the permission to force a push.
     pub(crate) forced: bool,
-    /// `None`: this master noticed it.
+    /// The operator who made the change, or `None` if this master found it in a configured source.
     pub(crate) actor: Option<Actor>,
-    /// What was left out.
+    /// Warnings about files that were left out of the layers.
     pub(crate) notes: Vec<String>,
 }
 
 impl Sources {
-    /// Starts nothing.
+    /// Creates the shared state. This starts no background tasks.
     pub fn new(
         files: Files,
         pillars: Pillars,
         config: SourcesConfig,
         data_dir: &Path,
     ) -> Arc<Self> {
-        let [pushes, reads] = [(); 2].map(|()| Turns::new(TRANSFERS_MAX, WAITING_MAX.0));
+        let pushes = Turns::new(TRANSFERS_MAX, WAITING_MAX.0);
+        let reads = Turns::new(TRANSFERS_MAX, WAITING_MAX.0);
         let walks = Turns::new(WALKS_MAX, WALKS_WAITING_MAX);
         let accounts = Accounts::default();
         Arc::new(Self {
@@ -96,7 +108,12 @@ impl Sources {
         })
     }
 
-    /// Takes one kind of source out of an environment, or all of them.
+    /// Removes all sources of one kind from an environment. If the request names no kind, removes
+    /// the entire environment.
+    ///
+    /// Fails with `Forbidden` unless `pusher` may force a push to the environment, and with
+    /// `NotFound` if it does not exist. Also fails if the change conflicts with another or cannot
+    /// be committed.
     pub async fn remove(
         &self,
         pusher: &Pusher,
@@ -120,26 +137,32 @@ impl Sources {
             });
         };
 
+        // Removing one kind is a change that replaces its sources with none.
         let _writing = self.files.writing(tree).await;
         let seen = self.of_kind(tree, &environment, kind);
         let subject = format!("removed the source {}", kind.as_str());
-        let (sources, notes) = Default::default();
         self.publish(Change {
             tree,
             environment,
             kind,
             seen,
-            sources,
+            sources: Vec::new(),
             subject,
             forced: true,
             actor,
-            notes,
+            notes: Vec::new(),
         })
         .await
     }
 
-    /// Makes `change` current. The caller holds [`Files::writing`] since before it wrote the
-    /// layers.
+    /// Applies `change` to the environment's sources and makes the result the current revision.
+    /// Retries if a source of another kind changed the environment meanwhile.
+    ///
+    /// The caller must have held the guard from [`Files::block_collection`] since before it wrote
+    /// the layers.
+    ///
+    /// Fails with `Conflict` if sources of the same kind were changed meanwhile, with `Invalid` if
+    /// the revision fails its checks, or if it cannot be replicated and committed.
     pub(crate) async fn publish(&self, change: Change) -> Result<Pushed, ApiError> {
         let mut attempt = 1;
         loop {
@@ -157,6 +180,9 @@ impl Sources {
         }
     }
 
+    /// Makes one attempt to build a revision from `sources`, check it, and commit it as the
+    /// successor of `current`. `sources` is the environment's complete list of sources after
+    /// `change`.
     async fn advance(
         &self,
         change: &Change,
@@ -167,6 +193,8 @@ impl Sources {
         let environment = change.environment.clone();
         let actor = change.actor.clone();
         let previous = current.as_ref().map(|current| current.version);
+
+        // An environment without any sources is removed.
         if sources.is_empty() {
             if let Some(previous) = previous {
                 self.files.remove(actor, tree, environment, previous, None).await?;
@@ -174,17 +202,21 @@ impl Sources {
             return Ok(Pushed { changed: previous.is_some(), ..change.outcome() });
         }
 
-        let mut here = None;
+        // Find the current revision on this master, to compare the new one with it.
+        let mut held_current = None;
         if let Some(current) = current {
             match self.files.require(tree, current.commit).await {
+                // Nothing has changed, and the revision needs no further copies.
                 Ok(())
                     if current.sources == sources
                         && self.is_on_majority(tree, current.commit).await =>
                 {
                     return Ok(Pushed { commit: Some(current.commit), ..change.outcome() });
                 }
-                Ok(()) => here = Some(current.commit),
+                Ok(()) => held_current = Some(current.commit),
+                // The change brings every layer, so the current revision is not needed.
                 Err(_) if sources == change.sources => {}
+                // No master has the revision, but it can be rebuilt if all layers are here.
                 Err(_) if self.is_lost(tree, &environment).await => {
                     self.require_layers(tree, &sources).await?
                 }
@@ -192,10 +224,11 @@ impl Sources {
             }
         }
 
+        // Build the revision and check its files.
         let candidate = Candidate {
             sources: sources.clone(),
             changed: change.kind,
-            current: here,
+            current: held_current,
             unchecked: self.config.sls_check_ignore.clone(),
             is_confidential: tree == TreeKind::Pillar && actor.is_none(),
             pillars: self.pillars.clone(),
@@ -208,12 +241,15 @@ impl Sources {
             self.with(tree, move |repository| built.check_content(&**repository)).await?;
         let mut pushed = Pushed { commit: Some(commit), changed: true, ..change.outcome() };
         pushed.warnings.extend(warnings);
+
+        // For a pillar that an operator pushed, add the warnings of the pillar service.
         if let (TreeKind::Pillar, Some(actor)) = (tree, &actor) {
             pushed
                 .warnings
                 .extend(self.pillars.check(&environment, commit, actor.role == Role::Admin).await);
         }
 
+        // Replicate the revision to a majority and make it current.
         let subject = change.subject.clone();
         let forced = change.forced;
         self.files
@@ -227,7 +263,8 @@ impl Sources {
         Ok(pushed)
     }
 
-    /// Whether a majority of the voters still holds `commit`: disks get lost.
+    /// Returns whether a majority of the voters still holds `commit`. A committed revision can lose
+    /// its majority when disks are lost.
     async fn is_on_majority(&self, tree: TreeKind, commit: ObjectId) -> bool {
         let survey = self.files.survey().await;
         let voters = self.consensus().group().leader_state().voters;
@@ -235,8 +272,8 @@ impl Sources {
             > voters.len() / 2
     }
 
-    /// A revision that all masters have lost is made anew once each of its sources has come to this
-    /// master again.
+    /// Fails unless this master has the layer of each of `sources`. A revision that all masters
+    /// have lost can only be rebuilt after each of its sources has been sent to this master again.
     async fn require_layers(&self, tree: TreeKind, sources: &[Source]) -> Result<(), ApiError> {
         let layers: Vec<_> = sources.iter().map(|source| source.layer).collect();
         let missing = self.with(tree, move |repository| repository.missing(&layers)).await?;
@@ -253,7 +290,8 @@ impl Sources {
         )))
     }
 
-    /// Refuses a push without the right, and notes the attempt in the audit log.
+    /// Fails with `Forbidden` unless `pusher` may push to the environment, with force if `force` is
+    /// set. A denied attempt is recorded in the audit log.
     pub(crate) async fn permit(
         &self,
         pusher: &Pusher,
@@ -274,12 +312,20 @@ impl Sources {
         Err(ApiError::new(ApiErrorCode::Forbidden, denied.to_string()))
     }
 
+    /// Waits for a slot for one push. Fails with `Busy` if the wait is too long or `pusher` has too
+    /// many pushes waiting.
     pub(crate) async fn turn_to_push(&self, pusher: &Pusher) -> Result<Turn, ApiError> {
         turn(&self.pushes, pusher).await
     }
 
-    /// Refuses a reader without the right. Rights to read are by tree: environments share objects,
-    /// and include each other.
+    /// Checks that `reader` may read `tree`, and waits for a slot for one read.
+    ///
+    /// Reading is allowed to operators who may push to the tree. The file tree is also open to
+    /// those who may read all minions. The permission covers an entire tree, because environments
+    /// share objects and include each other.
+    ///
+    /// Fails with `Forbidden`, which is recorded in the audit log, or with `Busy` if no slot
+    /// becomes free.
     pub(crate) async fn turn_to_read(
         &self,
         reader: &Pusher,
@@ -306,34 +352,39 @@ impl Sources {
         Err(ApiError::new(ApiErrorCode::Forbidden, message))
     }
 
-    /// Waits until `actor` may walk through a whole tree. `None` is this master. The wait ends,
-    /// because every walk has a deadline.
+    /// Waits for a slot in which `actor` may walk through an entire tree. `None` stands for this
+    /// master itself. The wait needs no timeout, because every walk has a deadline.
+    ///
+    /// Fails with `Busy` if `actor` has too many walks waiting.
     pub(crate) async fn turn_to_walk(&self, actor: Option<&Actor>) -> Result<Turn, ApiError> {
         self.walks.enter(actor.map_or("", |actor| &actor.name)).await.ok_or_else(busy)
     }
 
-    /// Runs `work`, which walks through a whole tree, in the turn of `actor`.
+    /// Waits for a walk slot of `actor`, then runs `work` on the repository. Use this for work that
+    /// walks through an entire tree.
     pub(crate) async fn walk<T: Send + 'static>(
         &self,
         tree: TreeKind,
         actor: Option<&Actor>,
         work: impl FnOnce(&Arc<dyn Repository>) -> Result<T, RepositoryError> + Send + 'static,
     ) -> Result<T, ApiError> {
-        let turn = self.turn_to_walk(actor).await?;
-        // The turn goes with the work, which outlives a request that is cancelled.
-        self.with(tree, move |repository| work(repository).inspect(|_| drop(turn))).await
+        let slot = self.turn_to_walk(actor).await?;
+        // Move the slot into the work, which continues even if the request is cancelled.
+        self.with(tree, move |repository| work(repository).inspect(|_| drop(slot))).await
     }
 
     pub(crate) fn consensus(&self) -> &Consensus {
         self.files.consensus()
     }
 
-    /// Returns once this master has applied all that was committed.
+    /// Waits until this master has applied everything that was committed. Fails if no majority
+    /// confirms that in time.
     pub(crate) async fn confirm(&self) -> Result<(), ApiError> {
         self.consensus().confirm(CONFIRM_WITHIN).await?;
         Ok(())
     }
 
+    /// Returns the current revision of `environment`, or `None` if the environment does not exist.
     pub(crate) fn current(
         &self,
         tree: TreeKind,
@@ -342,6 +393,7 @@ impl Sources {
         self.consensus().tables().environment(tree, environment).map(|record| record.current)
     }
 
+    /// Returns the sources of `kind` in the current revision of `environment`.
     pub(crate) fn of_kind(
         &self,
         tree: TreeKind,
@@ -353,11 +405,14 @@ impl Sources {
         sources.filter(|source| source.kind == kind).collect()
     }
 
-    /// Whether `environment` has a current revision that no answering master holds.
+    /// Returns whether every reachable master reports that it does not hold the current revision of
+    /// `environment`.
     pub(crate) async fn is_lost(&self, tree: TreeKind, environment: &Environment) -> bool {
-        let current =
-            self.current(tree, environment).filter(|_| self.files.figures(tree).lacking > 0);
-        let Some(current) = current else { return false };
+        let Some(current) = self.current(tree, environment) else { return false };
+        if self.files.figures(tree).lacking == 0 {
+            return false;
+        }
+
         let survey = self.files.survey().await;
         self.consensus()
             .reachable()
@@ -365,6 +420,8 @@ impl Sources {
             .all(|master| survey.holds(*master, tree, current.commit) == Some(false))
     }
 
+    /// Runs `work` on the repository of `tree`, on a thread that may block, and converts its error
+    /// for the API.
     pub(crate) async fn with<T: Send + 'static>(
         &self,
         tree: TreeKind,
@@ -375,7 +432,10 @@ impl Sources {
 }
 
 impl Change {
-    /// All sources of the environment after this change, in the order of the overlay.
+    /// Returns all sources of the environment after this change, in overlay order.
+    ///
+    /// Fails with `Conflict` if the current sources of this kind are neither the expected ones nor
+    /// already the new ones.
     fn applied_to(&self, current: Option<&FileRevision>) -> Result<Vec<Source>, ApiError> {
         let all = current.into_iter().flat_map(|current| &current.sources).cloned();
         let (replaced, mut sources): (Vec<_>, Vec<_>) =
@@ -389,7 +449,7 @@ impl Change {
         Ok(sources)
     }
 
-    /// Its outcome if there is nothing to do.
+    /// Returns the result to report if this change turns out to change nothing.
     fn outcome(&self) -> Pushed {
         let warnings = self.notes.iter().take(FINDINGS_MAX).cloned().collect();
         Pushed {
@@ -402,8 +462,10 @@ impl Change {
     }
 }
 
-async fn turn(places: &Turns, caller: &Pusher) -> Result<Turn, ApiError> {
-    let entered = tokio::time::timeout(WAITING_MAX.1, places.enter(&caller.actor.name)).await;
+/// Waits for one of `slots` for a limited time. Fails with `Busy` on a timeout, or if `caller` has
+/// too many requests waiting.
+async fn turn(slots: &Turns, caller: &Pusher) -> Result<Turn, ApiError> {
+    let entered = tokio::time::timeout(WAITING_MAX.1, slots.enter(&caller.actor.name)).await;
     entered.ok().flatten().ok_or_else(busy)
 }
 
@@ -414,6 +476,8 @@ fn busy() -> ApiError {
     )
 }
 
+/// Builds the `Conflict` error for a change that another change to the same environment has
+/// preceded.
 pub(crate) fn overtaken(
     tree: TreeKind,
     environment: &Environment,
@@ -439,6 +503,8 @@ pub(crate) fn invalid(message: impl ToString) -> ApiError {
     ApiError::new(ApiErrorCode::Invalid, message.to_string())
 }
 
+/// Converts a repository error to an API error. Missing or corrupt objects become `Busy`, because
+/// another master may have them.
 pub(crate) fn failure(error: impl Into<RepositoryError>) -> ApiError {
     let error = error.into();
     let code = match error {
@@ -449,7 +515,8 @@ pub(crate) fn failure(error: impl Into<RepositoryError>) -> ApiError {
     ApiError::new(code, error.to_string())
 }
 
-/// Runs `work`, which does not touch this master's repositories, where it may block.
+/// Runs `work` on a thread that may block. Use this for work that does not touch this master's
+/// repositories.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RepositoryError> + Send + 'static,
 ) -> Result<T, ApiError> {
@@ -459,6 +526,8 @@ pub(crate) async fn blocking<T: Send + 'static>(
         .map_err(failure)
 }
 
+/// Returns `repository` as a git repository on disk. Fails for other implementations, such as the
+/// in-memory one of tests.
 pub(crate) fn git(repository: &Arc<dyn Repository>) -> Result<&GitRepository, RepositoryError> {
     GitRepository::of(&**repository)
         .ok_or_else(|| RepositoryError::Io("this master does not keep files in git".into()))

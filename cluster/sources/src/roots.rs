@@ -1,9 +1,9 @@
-//! `file_roots` and `pillar_roots`: the directories of one environment, watched by the one master
-//! that the truth names.
+//! Watches the directories in `file_roots` and `pillar_roots`, and publishes their changes. Only
+//! one master watches each environment, and the replicated state records which.
 //!
-//! They are polled, because inotify sees neither behind links nor on network file systems. A change
-//! is published once two scans in a row agree, so that a checkout that is under way is not taken
-//! for a tree.
+//! The directories are polled, because inotify works neither through symbolic links nor on network
+//! file systems. A change is published once two consecutive scans agree, so that a checkout in
+//! progress is not mistaken for a finished tree.
 
 use crate::publish::{Change, Sources, blocking, invalid};
 use crate::spool::Room;
@@ -17,35 +17,45 @@ use saltern_wire::files::{Environment, TreeKind};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For how long nothing may change before a change is published.
+/// The time for which the directories must stay unchanged before a change is published.
 const QUIET: Duration = Duration::from_millis(300);
 
-/// How many scans in a row may differ before that is reported.
+/// The number of consecutive differing scans after which the directories are reported as constantly
+/// changing.
 const RESTLESS_SCANS_MAX: usize = 30;
 
-/// The shortest pause between two looks.
+/// The minimum pause between two scans of the watched directories.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 
-/// A pause is at least so many times as long as a scan: a large tree costs 5 % of a core.
+/// The minimum pause after a scan, as a multiple of the time that the scan took. This limits a
+/// large tree to 5 % of a CPU core.
 const PAUSE_PER_SCAN: u32 = 20;
 
-/// After this time, directories that were refused are tried again though they have not changed.
+/// The time after which directories whose content was rejected are tried again, even if they have
+/// not changed.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
+/// The watcher of one environment's `file_roots` or `pillar_roots`.
 pub(crate) struct Watched {
     pub(crate) tree: TreeKind,
     environment: Environment,
+    /// The name of this master.
     master: String,
     dirs: Vec<Directory>,
-    /// Of each directory, as it was last read.
+    /// The file hashes of each directory from when it was last read, so that unchanged files need
+    /// not be hashed again.
     hashed: Vec<Option<Arc<Hashed>>>,
     last: Option<Attempt>,
+    /// The duration of the last scan, which determines the pause until the next.
     scan_took: Duration,
 }
 
+/// The last attempt to publish the directories.
 struct Attempt {
     scans: Vec<Scan>,
+    /// The time of the attempt, on the monotonic clock.
     at: Duration,
+    /// The sources that were published, or the error.
     outcome: Result<Vec<Source>, ApiError>,
 }
 
@@ -60,26 +70,34 @@ impl Watched {
         Self { tree, environment, master, dirs, hashed, last: None, scan_took: Duration::ZERO }
     }
 
-    /// Its key in the configuration.
+    /// Returns the label under which problems are reported, such as `file_roots of base`.
     pub(crate) fn key(&self) -> String {
         format!("{} of {}", configuration_key(self.tree), self.environment)
     }
 
+    /// Returns the time to wait before the next scan, which grows with the duration of a scan.
     pub(crate) fn pause(&self) -> Duration {
         PAUSE_MIN.max(self.scan_took * PAUSE_PER_SCAN)
     }
 
-    /// Publishes the directories unless the truth has them as they are.
+    /// Scans the directories and publishes them, unless the current revision already has their
+    /// content.
+    ///
+    /// Fails if another master watches the environment, if the directories cannot be read, keep
+    /// changing or were emptied, or if publishing fails.
     pub(crate) async fn update(&mut self, sources: &Sources) -> Result<(), ApiError> {
-        let seen = sources.of_kind(self.tree, &self.environment, SourceKind::Roots);
-        self.require_own(sources, &seen)?;
+        let current_sources = sources.of_kind(self.tree, &self.environment, SourceKind::Roots);
+        self.require_own(sources, &current_sources)?;
 
         let scans = self.scan(sources).await?;
         let now = sources.consensus().clock().monotonic();
+
+        // If the directories have not changed since the last attempt, its result may still be
+        // valid.
         if let Some(last) = self.last.as_ref().filter(|last| last.scans == scans) {
             match &last.outcome {
                 Ok(published)
-                    if *published == seen
+                    if *published == current_sources
                         && !sources.is_lost(self.tree, &self.environment).await =>
                 {
                     return Ok(());
@@ -93,17 +111,18 @@ impl Watched {
             }
         }
 
+        // Wait until the directories stop changing, then publish them.
         sources.confirm().await?;
         let scans = self.settle(sources, scans).await?;
-        let outcome = self.publish(sources, &scans, seen).await;
+        let outcome = self.publish(sources, &scans, current_sources).await;
         self.last = Some(Attempt { scans, at: now, outcome: outcome.clone() });
         outcome.map(drop)
     }
 
-    /// Fails if another master watches this environment. This master takes over from one that has
-    /// left the cluster.
-    fn require_own(&self, sources: &Sources, seen: &[Source]) -> Result<(), ApiError> {
-        let mut watchers = seen.iter().filter_map(|source| source.master.as_ref());
+    /// Fails if another member of the cluster watches this environment. If the previous watcher has
+    /// left the cluster, this master takes over.
+    fn require_own(&self, sources: &Sources, current_sources: &[Source]) -> Result<(), ApiError> {
+        let mut watchers = current_sources.iter().filter_map(|source| source.master.as_ref());
         let other = watchers
             .find(|name| **name != self.master && member_id(sources.consensus(), name).is_some());
         let Some(other) = other else { return Ok(()) };
@@ -114,11 +133,12 @@ impl Watched {
         )))
     }
 
-    /// A volume that is not mounted must not take its files out of the environment.
-    fn require_mounted(&self, scans: &[Scan], seen: &[Source]) -> Result<(), ApiError> {
-        let nothing = layer::from_files(&MemoryRepository::default(), &[]).map_err(invalid)?;
+    /// Fails if a directory that had files in the current revision is now empty. This keeps an
+    /// unmounted volume from removing its files from the environment.
+    fn require_mounted(&self, scans: &[Scan], current_sources: &[Source]) -> Result<(), ApiError> {
+        let empty_layer = layer::from_files(&MemoryRepository::default(), &[]).map_err(invalid)?;
         let had_files = |name: &String| {
-            seen.iter().any(|source| source.name == *name && source.layer != nothing)
+            current_sources.iter().any(|source| source.name == *name && source.layer != empty_layer)
         };
         let empty = self.dirs.iter().zip(scans).filter(|(_, scan)| scan.is_empty());
         empty
@@ -127,18 +147,22 @@ impl Watched {
             .map_or(Ok(()), |name| Err(emptied(&name)))
     }
 
+    /// Scans all directories on a blocking thread, and records how long that took.
     async fn scan(&mut self, sources: &Sources) -> Result<Vec<Scan>, ApiError> {
         let clock = sources.consensus().clock();
         let dirs = self.dirs.clone();
         let began = clock.monotonic();
         let scans = blocking(move || dirs.iter().map(Directory::scan).collect()).await;
 
-        // One slow scan, as from a cold cache, does not lengthen the pause much.
+        // Let the pause at most double, so that one slow scan, as with a cold cache, has little
+        // effect.
         self.scan_took =
             clock.monotonic().saturating_sub(began).min(self.pause() * 2 / PAUSE_PER_SCAN);
         scans
     }
 
+    /// Scans repeatedly until two consecutive scans are equal, starting from `scans`, and returns
+    /// the result. Fails if the files keep changing.
     async fn settle(
         &mut self,
         sources: &Sources,
@@ -155,19 +179,26 @@ impl Watched {
         Err(invalid("its files keep changing: name logs and the like in file_ignore_glob"))
     }
 
+    /// Stores each scanned directory as a layer and publishes the layers in place of
+    /// `current_sources`. Returns the new sources.
     async fn publish(
         &mut self,
         sources: &Sources,
         scans: &[Scan],
-        seen: Vec<Source>,
+        current_sources: Vec<Source>,
     ) -> Result<Vec<Source>, ApiError> {
         let tree = self.tree;
         let kind = SourceKind::Roots;
-        self.require_mounted(scans, &seen)?;
+        self.require_mounted(scans, &current_sources)?;
         if scans.iter().all(Scan::is_empty) {
-            return if seen.is_empty() { Ok(seen) } else { Err(emptied("every directory")) };
+            return if current_sources.is_empty() {
+                Ok(current_sources)
+            } else {
+                Err(emptied("every directory"))
+            };
         }
 
+        // Block garbage collection until the new layers are part of a held revision.
         let _writing = sources.files.writing(tree).await;
         let mut layers = Vec::new();
         for (index, scan) in scans.iter().enumerate() {
@@ -178,7 +209,7 @@ impl Watched {
             tree,
             environment: self.environment.clone(),
             kind,
-            seen,
+            seen: current_sources,
             sources: layers.clone(),
             subject: format!("{} on {}", self.key(), self.master),
             forced: false,
@@ -193,6 +224,8 @@ impl Watched {
         Ok(layers)
     }
 
+    /// Stores the files of `self.dirs[index]`, as listed in `scan`, in the repository as a layer.
+    /// Returns the source that describes the layer.
     async fn store(
         &mut self,
         sources: &Sources,
@@ -204,8 +237,8 @@ impl Watched {
 
         let mut dir = self.dirs[index].clone();
         if tree == TreeKind::Files {
-            // Every minion reads this tree. Resolved each time, because a root may be a link that
-            // is switched.
+            // Exclude the pillar directories, because every minion can read the file tree. Resolve
+            // them each time, because a root may be a symbolic link whose target changes.
             dir.private.extend(
                 sources
                     .config
@@ -216,13 +249,17 @@ impl Watched {
             );
         }
 
+        // Hash the files, reusing the hashes of those that have not changed.
         let reader = dir.clone();
         let before = self.hashed[index].clone();
         let hashed = Arc::new(blocking(move || reader.hash(&scan, before.as_deref())).await?);
         self.hashed[index] = Some(Arc::clone(&hashed));
+
+        // Check that the repository has space for the new objects, then store them.
         let ids = hashed.ids();
         let missing = sources.with(tree, move |repository| repository.missing(&ids)).await?;
         Room::of(sources, tree, None).await?.require(hashed.bytes_of(&missing))?;
+
         let name = dir.path.display().to_string();
         let rank = sources.config.rank(tree, kind, index);
         let layer = sources
@@ -232,11 +269,13 @@ impl Watched {
     }
 }
 
+/// Builds the error for a watched directory that has become empty.
 fn emptied(what: &str) -> ApiError {
     invalid(format!("{what} is empty: put its files back, or leave a file such as .keep in it"))
 }
 
-/// The command that takes the sources of `kind` out of an environment.
+/// Returns the command line with which an operator removes the sources of `kind` from an
+/// environment.
 pub(crate) fn removal(tree: TreeKind, environment: &Environment, kind: SourceKind) -> String {
     let flag = if tree == TreeKind::Pillar { " --pillar" } else { "" };
     format!("saltern files remove --env {environment} --source {}{flag}", kind.as_str())

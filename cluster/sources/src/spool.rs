@@ -1,9 +1,10 @@
-//! Room for what is pushed. A body goes to a file first, so that a slow client holds up neither git
-//! nor a clean-up.
+//! Limits the space that pushes may use, and spools their request bodies to disk. A body is written
+//! to a temporary file first, so that a slow client blocks neither git nor garbage collection.
 //!
-//! A token may grow a repository only while it leaves at least as much free as it uses, and the
-//! last tenth is for admins. A token uses what only its own revisions reach, and what it has sent
-//! to this master since garbage was last collected (ADR 50).
+//! An API token may grow a repository only while it leaves at least as much space free as it uses.
+//! The last tenth of the repository is reserved for admins. A token's usage consists of the objects
+//! that only its own revisions need, and of what it has sent to this master since the last garbage
+//! collection (ADR 50).
 
 use crate::publish::{Sources, failure, git, invalid};
 use saltern_wire::access::{Actor, Role};
@@ -15,43 +16,51 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
-/// How long a client may take for one part: git is silent while it compresses a large file.
+/// The longest time that a client may take to send one part of a request body. It is long because
+/// git sends nothing while it compresses a large file.
 pub(crate) const PART_WITHIN: Duration = Duration::from_secs(180);
 
+/// The size of the parts in which a request body is read, in bytes.
 const PART_BYTES: u64 = 256 * 1024;
 
-/// What a full repository still takes: only new revisions push old ones out.
+/// The size in bytes of a push that even a full repository accepts. This is needed because old
+/// revisions are only released when new ones are pushed.
 const SMALL_PUSH_BYTES: u64 = 1 << 20;
 
-/// One part in so many of a repository is for admins and configured sources.
+/// The fraction of a repository that is reserved for admins and configured sources, as a divisor.
 const RESERVED_PART: u64 = 10;
 
-/// Small pushes may take a token beyond the largest share by one part in so many of the repository.
+/// The fraction of a repository, as a divisor, by which small pushes may take a token beyond the
+/// largest allowed share.
 const OVERDRAFT_PART: u64 = 100;
 
-/// While a repository fills less than one part in so many, a token is taken to use all of it, which
-/// spares a walk of git.
+/// The fraction of a repository's capacity, as a divisor, below which a token's usage is not
+/// measured. The token is then assumed to use the entire repository, which saves a walk through the
+/// git history.
 const UNMEASURED_PART: u64 = 20;
 
-/// How much a repository may grow.
+/// The amount by which one push may grow a repository.
 pub(crate) struct Room<'a> {
     sources: &'a Sources,
     tree: TreeKind,
     left_bytes: u64,
-    /// `None` for admins and configured sources.
+    /// The token's share of the repository, or `None` for admins and configured sources.
     share: Option<Share>,
 }
 
-/// What one token may use.
+/// The part of a repository that one API token may use.
 struct Share {
     name: String,
-    /// Shared with the token's other pushes.
+    /// The token's usage counter, which all of its pushes share.
     used_bytes: Arc<AtomicU64>,
     bytes_max: u64,
 }
 
 impl<'a> Room<'a> {
-    /// Measures the room of `actor`. `None` stands for the configured sources.
+    /// Measures how much `actor` may add to the repository of `tree`. `None` stands for the
+    /// configured sources.
+    ///
+    /// Fails if the repository cannot be measured.
     pub(crate) async fn of(
         sources: &'a Sources,
         tree: TreeKind,
@@ -60,11 +69,14 @@ impl<'a> Room<'a> {
         let capacity = sources.config.repository_bytes_max;
         let collections = sources.files.collections(tree);
         let size = sources.with(tree, |repository| repository.size_bytes()).await?;
+
+        // Admins and configured sources may use the entire capacity.
         let Some(Actor { name, .. }) = actor.filter(|actor| actor.role != Role::Admin) else {
             let left_bytes = capacity.saturating_sub(size).max(SMALL_PUSH_BYTES);
             return Ok(Self { sources, tree, left_bytes, share: None });
         };
 
+        // A token's usage is the larger of the measurement and the counter of its recent pushes.
         let measured = if size < capacity / UNMEASURED_PART {
             size
         } else {
@@ -78,7 +90,7 @@ impl<'a> Room<'a> {
         Ok(Self { sources, tree, left_bytes, share: Some(share) })
     }
 
-    /// Charges `bytes` that are about to be stored to the token, or refuses them if they exceed its
+    /// Charges `bytes` to the token before they are stored. Fails with `Invalid` if they exceed its
     /// share.
     pub(crate) fn reserve(&self, bytes: u64) -> Result<(), ApiError> {
         let Some(share) = &self.share else { return Ok(()) };
@@ -87,15 +99,17 @@ impl<'a> Room<'a> {
         reserved.map(drop).map_err(|_| self.refuse())
     }
 
-    /// Charges `bytes` that are stored already to the token.
+    /// Charges `bytes` that are already stored to the token, without checking its share.
     pub(crate) fn record(&self, bytes: u64) {
         if let Some(share) = &self.share {
             share.used_bytes.fetch_add(bytes, Ordering::Relaxed);
         }
     }
 
-    /// Refuses `bytes` more if they exceed the room, or take the reserve of the disk, which the log
-    /// needs.
+    /// Checks that `bytes` more can be stored.
+    ///
+    /// Fails with `Invalid` if they exceed the allowance, and with `Busy` if they would use the
+    /// disk's reserve, which the Raft log needs.
     pub(crate) fn require(&self, bytes: u64) -> Result<(), ApiError> {
         if bytes > self.left_bytes {
             return Err(self.refuse());
@@ -111,7 +125,10 @@ impl<'a> Room<'a> {
         Ok(())
     }
 
-    /// Copies `body` into a file without a name.
+    /// Copies `body` into an unnamed temporary file, and returns the file positioned at its start.
+    ///
+    /// Fails if the body exceeds the allowance or the free disk space, if the client stalls, or if
+    /// the file cannot be written.
     pub(crate) async fn spool(&self, mut body: impl AsyncRead + Unpin) -> Result<File, ApiError> {
         let mut file = tokio::fs::File::from_std(
             tempfile::tempfile_in(&self.sources.data_dir).map_err(failure)?,
@@ -137,14 +154,15 @@ impl<'a> Room<'a> {
         Ok(file.into_std().await)
     }
 
-    /// Reads the rest of a refused body, up to the size of a repository. A client that is cut off
-    /// does not show the refusal.
+    /// Reads and discards the rest of a rejected body, up to the size limit of a repository. A
+    /// client whose upload is cut off would not display the error message.
     async fn discard(&self, body: impl AsyncRead + Unpin) {
         let mut body = body.take(self.sources.config.repository_bytes_max);
         while read_part(&mut body, PART_BYTES).await.is_ok_and(|part| !part.is_empty()) {}
     }
 
-    /// Says what is full, and has garbage collected, which may be all that is in the way.
+    /// Builds the error for a push that exceeds the token's share or the repository's capacity.
+    /// Also requests a garbage collection, which may free enough space.
     fn refuse(&self) -> ApiError {
         let Self { sources, tree, .. } = *self;
         sources.files.request_collection(tree);
@@ -167,18 +185,22 @@ impl<'a> Room<'a> {
     }
 }
 
-/// The bytes that a token may add to a repository of `size` bytes, of which it has `used` some.
+/// Returns how many bytes a token may still add to a repository. `capacity` is the repository's
+/// size limit, `size` its current size, and `used` the token's usage, all in bytes.
 fn left_of_share(capacity: u64, size: u64, used: u64) -> u64 {
     let for_tokens = capacity - capacity / RESERVED_PART;
     let largest_share = for_tokens / 2;
 
-    // `used` counts deltas as expanded, so it can be larger than `size`.
+    // `used` counts git deltas at their expanded size, so it can be larger than `size`.
     let free = for_tokens.saturating_sub(size.max(used));
+
+    // After adding `left`, the token still leaves as much free as it uses.
     let left = free.saturating_sub(used) / 2;
     if used < largest_share + capacity / OVERDRAFT_PART { left.max(SMALL_PUSH_BYTES) } else { left }
 }
 
-/// The bytes on this master's disk that only the revisions of the token `name` need.
+/// Returns the bytes in this master's repository that only the revisions pushed by the token `name`
+/// need.
 async fn measure(sources: &Sources, tree: TreeKind, name: &str) -> Result<u64, ApiError> {
     let name = saltern_wire::audit::words(name);
     let mut own = Vec::new();
@@ -194,7 +216,8 @@ async fn measure(sources: &Sources, tree: TreeKind, name: &str) -> Result<u64, A
     sources.with(tree, move |repository| git(repository)?.exclusive_bytes(&own, &others)).await
 }
 
-/// The next `bytes` of `body`; fewer at its end.
+/// Reads the next `bytes` bytes of `body`, or fewer at its end. Fails with `Invalid` if the
+/// connection breaks or stalls.
 pub(crate) async fn read_part(
     body: impl AsyncRead + Unpin,
     bytes: u64,
@@ -212,7 +235,8 @@ mod tests {
 
     const CAPACITY: u64 = 20 << 30;
 
-    /// Pushes as much as is allowed until nothing is, and returns what the token uses then.
+    /// Simulates a token that pushes as much as it may until it is blocked, and returns its final
+    /// usage in bytes.
     fn fill(size_before: u64) -> u64 {
         let mut used = 0;
         loop {

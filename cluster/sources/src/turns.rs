@@ -5,16 +5,19 @@ use saltern_consensus::admission::semaphore::{FairSemaphore, Permit};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-/// The slots. Callers that wait are served round robin.
+/// A pool of slots for expensive work, of which one caller may hold at most half. Waiting callers
+/// are served round robin.
 pub(crate) struct Turns {
     all: FairSemaphore<String>,
-    /// The shares of the callers that hold a slot or wait for one.
+    /// The semaphore of each caller that holds or waits for a slot. It limits the caller to its
+    /// share.
     shares: Mutex<BTreeMap<String, Weak<FairSemaphore<()>>>>,
+    /// The maximum number of slots that one caller may hold.
     share: usize,
     waiting_max: usize,
 }
 
-/// A slot. Dropping it frees the slot.
+/// A slot for expensive work. Dropping it frees the slot.
 pub(crate) struct Turn {
     _slot: Permit<String>,
     _of_share: Permit<()>,
@@ -22,7 +25,8 @@ pub(crate) struct Turn {
 }
 
 impl Turns {
-    /// Makes `slots` slots, at least two. Each caller may have `waiting_max` requests waiting.
+    /// Creates a pool of `slots` slots, which must be at least two. Each caller may have
+    /// `waiting_max` requests waiting.
     pub(crate) fn new(slots: usize, waiting_max: usize) -> Self {
         Self {
             all: FairSemaphore::new(slots, waiting_max),
@@ -40,6 +44,7 @@ impl Turns {
         Some(Turn { _slot: slot, _of_share: of_share, _share: share })
     }
 
+    /// Returns the semaphore that limits `caller` to its share, and creates it if necessary.
     fn share_of(&self, caller: &str) -> Arc<FairSemaphore<()>> {
         let mut shares = self.shares.lock();
         shares.retain(|_, share| share.strong_count() > 0);
@@ -60,9 +65,9 @@ mod tests {
 
     #[tokio::test]
     async fn one_caller_leaves_half_of_the_slots_to_the_others() {
-        let turns = Turns::new(4, 8);
+        let slots = Turns::new(4, 8);
         let enter_now = async |caller| {
-            tokio::time::timeout(Duration::ZERO, turns.enter(caller)).await.ok().flatten()
+            tokio::time::timeout(Duration::ZERO, slots.enter(caller)).await.ok().flatten()
         };
 
         let held = [enter_now("ada").await, enter_now("ada").await];

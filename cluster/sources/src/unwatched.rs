@@ -21,7 +21,7 @@ pub struct UnwatchedRoots {
 }
 
 impl UnwatchedRoots {
-    /// Finds all such roots. `reachable` are the masters that answer.
+    /// Returns the roots of all environments whose watching master is not in `reachable`.
     pub(crate) fn find(consensus: &Consensus, reachable: &BTreeSet<MasterId>) -> Vec<Self> {
         let mut found = Vec::new();
         for record in consensus.tables().environments() {
@@ -43,7 +43,7 @@ impl UnwatchedRoots {
         found
     }
 
-    /// Says how to get edits published again.
+    /// Returns advice for the operator on how to get edits published again.
     pub fn remedy(&self) -> String {
         let master = &self.master;
         let key = configuration_key(self.tree);

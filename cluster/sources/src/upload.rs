@@ -1,5 +1,5 @@
-//! `saltern files push`: the client hashes its directory, asks what this master lacks, and sends
-//! that.
+//! The master's side of `saltern files push`. The client hashes its directory, queries which git
+//! objects this master is missing, and uploads only those.
 
 use crate::publish::{Change, Pusher, Sources, failure, git, invalid};
 use crate::spool::Room;
@@ -11,27 +11,32 @@ use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
 use saltern_wire::limits::TREE_FILES_MAX;
 use tokio::io::AsyncRead;
 
-/// Every file and directory, the top one, and the list of modes.
+/// The maximum number of git objects in one push: one for each file and directory, plus the root
+/// directory and the list of modes.
 const OBJECTS_MAX: usize = 2 * TREE_FILES_MAX + 2;
 
-/// What comes with the objects of a directory.
+/// The metadata that accompanies the git objects of a pushed directory.
 #[derive(Debug, Clone)]
 pub struct Upload {
-    /// Files or pillar.
+    /// The tree that the environment belongs to: files or pillar.
     pub tree: TreeKind,
-    /// Where it goes.
+    /// The environment to push to.
     pub environment: Environment,
-    /// Its tree and its list of modes.
+    /// The ids of the directory's git tree and of its list of file modes.
     pub root: Root,
-    /// How many objects are sent.
+    /// The number of git objects in the request body.
     pub count: u32,
-    /// [`PushNeeds::replaces`].
+    /// The layer that this push replaces, as returned in [`PushNeeds::replaces`].
     pub replaces: Option<ObjectId>,
-    /// What changed, in one line.
+    /// A one-line description of the change.
     pub subject: String,
 }
 
-/// Says which objects a push has to bring.
+/// Returns which of the offered git objects the client must upload, and which layer its push would
+/// replace.
+///
+/// Fails with `Forbidden` if `pusher` may not push to the environment, and with `Busy` if no push
+/// slot becomes free. Also fails without a quorum, or if the repository cannot be read.
 pub async fn needs(
     sources: &Sources,
     pusher: &Pusher,
@@ -43,14 +48,19 @@ pub async fn needs(
         .of_kind(tree, &environment, SourceKind::Directory)
         .first()
         .map(|source| source.layer);
-    let turn = sources.turn_to_push(pusher).await?;
+    let slot = sources.turn_to_push(pusher).await?;
     let missing = sources
-        .with(tree, move |repository| repository.missing(&ids).inspect(|_| drop(turn)))
+        .with(tree, move |repository| repository.missing(&ids).inspect(|_| drop(slot)))
         .await?;
     Ok(PushNeeds { missing, replaces })
 }
 
-/// Stores the objects in `body`, and makes the directory current. Repeating it is harmless.
+/// Stores the git objects in `body`, and publishes the directory that they form as a source of the
+/// environment. Repeating an upload is harmless.
+///
+/// Fails with `Forbidden` without the permission to push, and with `Conflict` if another push came
+/// first. Fails with `Invalid` if the upload is too large, incomplete or fails the checks. Also
+/// fails if the revision cannot be replicated and committed.
 pub async fn receive(
     sources: &Sources,
     pusher: &Pusher,
@@ -65,17 +75,19 @@ pub async fn receive(
         )));
     }
 
-    let _turn = sources.turn_to_push(pusher).await?;
+    // Receive the entire body first, so that a slow client does not block garbage collection.
+    let _slot = sources.turn_to_push(pusher).await?;
     let actor = Some(&pusher.actor);
     let mut objects = Room::of(sources, tree, actor).await?.spool(body).await?;
     let _writing = sources.files.writing(tree).await;
 
-    // The client may have taken long, so the room is measured again.
+    // The upload may have taken a long time, so measure the allowance again.
     Room::of(sources, tree, actor).await?.reserve(objects.metadata().map_err(failure)?.len())?;
     sources
         .with(tree, move |repository| git(repository)?.receive_objects(count, &mut objects))
         .await?;
 
+    // Turn the directory into a layer, if its root objects have arrived.
     let stored = sources.walk(tree, actor, move |repository| {
         match repository
             .missing(&Vec::from_iter(root.modes.into_iter().chain([root.files])))?
@@ -89,6 +101,8 @@ pub async fn receive(
     });
 
     let layer = stored.await?;
+
+    // Publish the layer in place of the previously pushed directory.
     let kind = SourceKind::Directory;
     let rank = sources.config.rank(tree, kind, 0);
     let source = |layer| Source {
@@ -115,8 +129,11 @@ pub async fn receive(
     sources.publish(change).await
 }
 
-/// Checks the right, and says whether the push counts as forced: the first directory above other
-/// sources hides what they bring.
+/// Checks that `pusher` may push a directory to the environment, and returns whether the push
+/// counts as forced.
+///
+/// The first directory pushed to an existing environment counts as forced, because it hides the
+/// files of the other sources.
 async fn permit(
     sources: &Sources,
     pusher: &Pusher,

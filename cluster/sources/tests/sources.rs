@@ -1,4 +1,5 @@
-//! What a git client can send. The tests with real git are in `jepsen/tests/real/files/sources/`.
+//! Fuzzes the parser of `git push` requests. The tests with a real git client are in
+//! `jepsen/tests/real/files/sources/`.
 
 use saltern_sources::smart::protocol::Commands;
 use saltern_wire::{fuzz, keep};

@@ -1,14 +1,16 @@
-//! Whether this master has room for its part of the fleet that the truth has accepted.
+//! Reports when this master's limits are too low for its share of the accepted minions.
 //!
-//! `minions_max` is what an operator promises, and is checked before anything is opened
-//! ([`saltern_pubsub::zmq::Needs`]): no minion depends on a master that never ran. How many minions
-//! there are is known only from the open state, and fleets grow.
+//! The configured `minions_max` is checked before anything is opened
+//! ([`saltern_pubsub::zmq::Needs`]). Refusing to start is harmless then, because no minion depends
+//! on a master that never ran. The real number of minions is known only from the replicated state,
+//! and it grows over time.
 //!
-//! **It never refuses** to start. A master with too little room serves as many minions as fit, has
-//! a vote and holds the truth; one that ended for it would take all of that away, at a restart that
-//! had nothing to do with it, and after an upgrade perhaps all masters at once. So it says what to
-//! change, at the start and when the fleet outgrows it, as an error: the shortage only shows when
-//! another master dies.
+//! This module never stops a master. A master with low limits still serves as many minions as fit,
+//! votes, and stores the replicated state. Refusing to start would lose all of that at some
+//! unrelated restart, and after an upgrade perhaps on all masters at once.
+//!
+//! Instead, the master logs what to change, at startup and whenever the fleet outgrows it. It logs
+//! an error, because the shortage would otherwise go unnoticed until another master dies.
 
 use saltern_consensus::handle::Consensus;
 use saltern_pubsub::zmq::{Needs, Room};
@@ -17,13 +19,14 @@ use saltern_wire::master::MasterState;
 use std::convert::Infallible;
 use std::time::Duration;
 
-/// How often it is looked whether the fleet has outgrown this master. Keys are accepted by people.
+/// The interval between checks of whether the fleet has outgrown this master. It can be long,
+/// because minion keys are accepted by people.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
-/// Says what to change whenever there has come to be too little room, for as long as this master
-/// runs.
+/// Periodically checks whether this master could serve its share of the minions if another master
+/// failed. Logs an error with the limits to raise each time a shortage begins. Never returns.
 pub(super) async fn follow(consensus: &Consensus, minions_max: Option<u64>) -> Infallible {
-    let mut said = false;
+    let mut is_reported = false;
     loop {
         let master_list = consensus.tables().master_list().and_then(|signed| signed.peek().ok());
         let active = master_list.map_or(0, |master_list| {
@@ -33,7 +36,7 @@ pub(super) async fn follow(consensus: &Consensus, minions_max: Option<u64>) -> I
         let accepted = consensus.tables().counts().accepted;
         let part = part(accepted, cast::saturating::<u64>(active));
         let remedies = remedies(part, minions_max, &Room::read());
-        if !remedies.is_empty() && !said {
+        if !remedies.is_empty() && !is_reported {
             tracing::error!(
                 accepted,
                 "too little room here for the {part} minions that are this master's part when \
@@ -42,40 +45,45 @@ pub(super) async fn follow(consensus: &Consensus, minions_max: Option<u64>) -> I
             );
         }
 
-        said = !remedies.is_empty();
+        is_reported = !remedies.is_empty();
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-/// How many of the `accepted` minions work through one of `masters` when another one is lost.
+/// Returns how many of the `accepted` minions each master has to serve if one of the `masters`
+/// fails.
 fn part(accepted: u64, masters: u64) -> u64 {
     accepted.div_ceil(masters.saturating_sub(1).max(1))
 }
 
-/// What is to be set, and to what, for so many minions; nothing if there is room for them.
-fn remedies(minions: u64, minions_max: Option<u64>, room: &Room) -> Vec<String> {
+/// Returns the limits to raise in order to serve `minions` minions, each with its new value. The
+/// list is empty if all limits suffice.
+fn remedies(minions: u64, minions_max: Option<u64>, system_limits: &Room) -> Vec<String> {
     let needs = Needs::of(minions);
     let mut remedies = Vec::new();
-    if minions_max.is_some_and(|most| most < minions) {
+    if minions_max.is_some_and(|max| max < minions) {
         remedies.push(format!("minions_max to {minions} in the configuration"));
     }
 
-    if needs.descriptors > room.descriptors {
+    if needs.descriptors > system_limits.descriptors {
         remedies.push(format!(
             "LimitNOFILE={} in the unit (it is {})",
-            needs.descriptors, room.descriptors
+            needs.descriptors, system_limits.descriptors
         ));
     }
 
-    if needs.backlog > room.backlog {
-        remedies.push(format!("net.core.somaxconn={} (it is {})", needs.backlog, room.backlog));
+    if needs.backlog > system_limits.backlog {
+        remedies.push(format!(
+            "net.core.somaxconn={} (it is {})",
+            needs.backlog, system_limits.backlog
+        ));
     }
 
-    if needs.socket_bytes > room.socket_bytes {
+    if needs.socket_bytes > system_limits.socket_bytes {
         let needed = needs.socket_bytes;
-        let given = room.socket_bytes;
+        let available = system_limits.socket_bytes;
         remedies.push(format!(
-            "the third number of net.ipv4.tcp_mem to {needed} bytes in pages (it is {given} bytes)"
+            "the third number of net.ipv4.tcp_mem to {needed} bytes in pages (it is {available} bytes)"
         ));
     }
 
@@ -102,16 +110,16 @@ mod tests {
         assert!(remedies(10_000, None, &PLENTY).is_empty());
         assert!(remedies(10_000, Some(10_000), &PLENTY).is_empty());
 
-        // minions_max is not set: the limit of open files counts all the same.
-        let narrow = Room { descriptors: 20_000, backlog: 128, socket_bytes: 1 << 20 };
-        let named = remedies(10_000, None, &narrow).join(", ");
-        for words in
+        // The system's limits are checked even if `minions_max` is not set.
+        let low_limits = Room { descriptors: 20_000, backlog: 128, socket_bytes: 1 << 20 };
+        let advice = remedies(10_000, None, &low_limits).join(", ");
+        for expected in
             ["LimitNOFILE=24048 in the unit (it is 20000)", "net.core.somaxconn=4096", "tcp_mem"]
         {
-            assert!(named.contains(words), "{words}: {named}");
+            assert!(advice.contains(expected), "{expected}: {advice}");
         }
 
-        assert!(!named.contains("minions_max"), "{named}");
+        assert!(!advice.contains("minions_max"), "{advice}");
         assert_eq!(
             remedies(3_000, Some(2_000), &PLENTY),
             ["minions_max to 3000 in the configuration"]

@@ -1,8 +1,8 @@
-//! `saltern-master check`: verifies a data directory offline, and changes nothing in it.
+//! `saltern-master check`, which verifies the data directory of a stopped master without changing
+//! it.
 //!
-//! What the stores hold is the store's to verify
-//! ([`saltern_store::check`](fn@saltern_store::check)); this adds what stands beside them: the
-//! quarantine, the credentials, the master list.
+//! [`saltern_store::check`](fn@saltern_store::check) verifies the log and the tables. This module
+//! adds the other files: the quarantine marker, the credentials and the master list.
 
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::credentials::MASTER_LIST_FILE;
@@ -15,35 +15,41 @@ use serde_json::json;
 use std::fmt::Write;
 use std::path::Path;
 
-/// How a report is written.
+/// The output format of the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// Columns for people.
+    /// A table for people.
     Table,
     /// One JSON document.
     Json,
 }
 
-/// Looks at everything in `dir`.
+/// Verifies the log, the tables, the quarantine marker, the credentials and the stored master list
+/// in the data directory `dir`. Damage is listed in the report.
+///
+/// Fails if the stores cannot be examined at all, for example because a running master has locked
+/// them.
 pub fn look(dir: &Path) -> Result<CheckReport, StoreError> {
     let mut report = check::<StoredEntry>(&RocksEngine, dir)?;
     let item =
-        |what: &str, verdict, detail: String| CheckItem { name: what.into(), verdict, detail };
+        |name: &str, verdict, detail: String| CheckItem { name: name.into(), verdict, detail };
+
     let quarantine = match Quarantine::read(&SystemDisk, dir) {
         Ok(None) => item(
             "the quarantine",
             Verdict::Absent,
             "it was never quarantined, or has rejoined".into(),
         ),
-        Ok(Some(held)) => item(
+        Ok(Some(marker)) => item(
             "the quarantine",
             Verdict::Corrupt,
-            format!("since {}: {}", held.since, held.cause),
+            format!("since {}: {}", marker.since, marker.cause),
         ),
         Err(error) => item("the quarantine", Verdict::Unreadable, error.to_string()),
     };
 
     report.items.push(quarantine);
+
     match Credentials::load(&SystemDisk, dir) {
         Ok(credentials) => {
             let detail = format!(
@@ -52,8 +58,9 @@ pub fn look(dir: &Path) -> Result<CheckReport, StoreError> {
             );
             report.items.push(item("the credentials", Verdict::Sound, detail));
 
-            // Loading passes a damaged copy over: it is one that the tables hold as well.
-            let kept = match credentials.kept_master_list(&SystemDisk, dir) {
+            // A damaged copy of the master list is not corruption. Loading skips it, because the
+            // tables hold the list too.
+            let stored_list = match credentials.kept_master_list(&SystemDisk, dir) {
                 Ok(_) => item("the kept master list", Verdict::Sound, newest(&credentials)),
                 Err(cause) => item(
                     "the kept master list",
@@ -61,7 +68,7 @@ pub fn look(dir: &Path) -> Result<CheckReport, StoreError> {
                     format!("{cause}; it is written anew"),
                 ),
             };
-            report.items.push(kept);
+            report.items.push(stored_list);
         }
         Err(error) => {
             report.items.push(item("the credentials", Verdict::Unreadable, error.to_string()))
@@ -71,6 +78,7 @@ pub fn look(dir: &Path) -> Result<CheckReport, StoreError> {
     Ok(report)
 }
 
+/// Describes the newest master list in `credentials` by its version and its masters' names.
 fn newest(credentials: &Credentials) -> String {
     match credentials.master_list.verify(&credentials.ca) {
         Ok(master_list) => {
@@ -82,7 +90,8 @@ fn newest(credentials: &Credentials) -> String {
     }
 }
 
-/// 0 if a master may start on it, 78 if only a newer build may, 65 if none.
+/// Returns the exit code for `report`: 0 if a master may start on the directory, 78 if only a newer
+/// version may, and 65 if the data is corrupt.
 pub fn exit_code(report: &CheckReport) -> u8 {
     match (report.is_sound(), report.cause()) {
         (true, _) => 0,
@@ -91,7 +100,8 @@ pub fn exit_code(report: &CheckReport) -> u8 {
     }
 }
 
-/// The report as text. `remedy` is the command that brings the master back.
+/// Formats `report` on the directory `dir` for printing. `remedy` is the command that is suggested
+/// if the data is corrupt.
 pub fn render(report: &CheckReport, dir: &Path, format: Format, remedy: &str) -> String {
     match format {
         Format::Json => {
@@ -105,16 +115,17 @@ pub fn render(report: &CheckReport, dir: &Path, format: Format, remedy: &str) ->
                 report.items.iter().map(column).max().unwrap_or(0)
             };
 
-            let states = width(|item| item.verdict.word().len());
-            let whats = width(|item| item.name.len());
+            let state_width = width(|item| item.verdict.word().len());
+            let name_width = width(|item| item.name.len());
             let mut text = String::new();
             for item in &report.items {
                 let state = item.verdict.word();
-                let what = &item.name;
+                let name = &item.name;
                 // Writing to a String does not fail.
-                let _ = writeln!(text, "{state:states$}  {what:whats$}  {}", item.detail);
+                let _ = writeln!(text, "{state:state_width$}  {name:name_width$}  {}", item.detail);
             }
 
+            // Finish with the overall result and what to do about it.
             let _ = if exit_code(report) == 78 {
                 writeln!(
                     text,
@@ -141,8 +152,8 @@ mod tests {
     use super::*;
 
     fn report(verdict: Verdict) -> CheckReport {
-        let item = |what: &str, verdict| CheckItem {
-            name: what.into(),
+        let item = |name: &str, verdict| CheckItem {
+            name: name.into(),
             verdict,
             detail: "entry 7".into(),
         };
@@ -154,7 +165,7 @@ mod tests {
     #[test]
     fn a_report_says_what_is_wrong_and_what_to_do() {
         let dir = Path::new("/data");
-        for (verdict, code, says) in [
+        for (verdict, code, expected) in [
             (Verdict::Sound, 0, "/data is sound"),
             (Verdict::Unfinished, 0, "/data is sound"),
             (Verdict::Corrupt, 65, "NOT sound: bring this master back with: saltern-master rejoin"),
@@ -163,7 +174,7 @@ mod tests {
         ] {
             let report = report(verdict);
             let text = render(&report, dir, Format::Table, "saltern-master rejoin");
-            assert!(exit_code(&report) == code && text.contains(says), "{text}");
+            assert!(exit_code(&report) == code && text.contains(expected), "{text}");
 
             let json: serde_json::Value =
                 serde_json::from_str(&render(&report, dir, Format::Json, "")).expect("a document");

@@ -1,21 +1,23 @@
-//! One command at a time on a data directory: a lock of the kernel on the directory itself, which
-//! ends with the process.
+//! Allows only one command at a time to use a data directory.
+//!
+//! The lock is an `flock` on the directory itself, so the kernel releases it when the process
+//! exits.
 
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
 use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// Held while a command works on a data directory.
+/// An exclusive lock on a master's data directory, which is released on drop.
 #[derive(Debug)]
 pub struct Claim(
     #[expect(dead_code, reason = "the lock lives as long as the descriptor")] Option<File>,
 );
 
-/// Why a command may not work on a directory.
+/// The reason why a data directory could not be locked.
 #[derive(Debug, thiserror::Error)]
 pub enum ClaimError {
-    /// Another process does.
+    /// Another process holds the lock.
     #[error(
         "{dir} is in use by a running master or another command of saltern-master: \
          stop that one first"
@@ -24,18 +26,19 @@ pub enum ClaimError {
         /// The data directory.
         dir: PathBuf,
     },
-    /// It cannot be opened.
+    /// The directory cannot be opened or locked.
     #[error("{dir}: {source}; the data directory must be one that this user can read and write")]
     Directory {
         /// The data directory.
         dir: PathBuf,
-        /// What the system said.
+        /// The error from the operating system.
         source: Error,
     },
 }
 
 impl ClaimError {
-    /// sysexits.h: 75 if it may work later, 78 for a directory that cannot be used.
+    /// Returns the exit code for this error: 75 if a retry may succeed, and 78 if the directory is
+    /// unusable.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Taken { .. } => 75,
@@ -45,7 +48,10 @@ impl ClaimError {
 }
 
 impl Claim {
-    /// Takes the directory; there is nothing to take if it does not exist.
+    /// Locks the data directory `dir` without waiting. Succeeds without a lock if the directory
+    /// does not exist or its file system does not support locks.
+    ///
+    /// Fails if another process holds the lock or the directory cannot be opened.
     pub fn take(dir: &Path) -> Result<Self, ClaimError> {
         let refuse = |source: Error| ClaimError::Directory { dir: dir.into(), source };
         let file = match File::open(dir) {
@@ -57,7 +63,8 @@ impl Claim {
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self(Some(file))),
             Err(rustix::io::Errno::WOULDBLOCK) => Err(ClaimError::Taken { dir: dir.into() }),
-            // A file system that knows no locks: the store's own lock, taken later, has to do.
+            // The file system does not support locks. The store's own lock, which is taken later,
+            // has to suffice.
             Err(rustix::io::Errno::NOSYS | rustix::io::Errno::NOTSUP) => Ok(Self(None)),
             Err(error) => Err(refuse(error.into())),
         }

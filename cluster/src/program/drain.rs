@@ -1,5 +1,5 @@
-//! `saltern-master drain` and `undrain`: ask the master that runs on this machine, through its
-//! socket.
+//! `saltern-master drain` and `undrain`. Both send requests to the master that runs on this
+//! machine, through its Unix socket.
 
 use super::MasterCliError;
 use saltern_config::Config;
@@ -12,47 +12,49 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::UnixStream;
 
-/// How long the running master may take for one answer: it says itself when it gives up.
+/// The time limit for one response from the running master. It is generous, because the master
+/// reports its own timeouts.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Pause between two looks at a drain that is under way.
+/// The interval at which the progress of a drain is polled.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// How long a master that was asked to end may take.
+/// The time that a master may take to exit after it was told to stop.
 const END_WITHIN: Duration = Duration::from_secs(15);
 
-/// Why this machine's master was not drained.
+/// The reason why draining or undraining this machine's master failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DrainError {
-    /// No master answers on the socket.
+    /// No master responds on the socket.
     #[error(
         "no master answers on {socket}: {cause}; \
          is saltern-master running, with this configuration?"
     )]
     Unreached {
-        /// Which socket.
+        /// The path of the socket.
         socket: PathBuf,
-        /// What was noticed.
+        /// A description of the failure.
         cause: String,
     },
-    /// It said no.
+    /// The master refused the request.
     #[error("{0}")]
     Refused(ApiError),
-    /// It takes longer than was allowed.
+    /// The drain or the master's exit did not finish in time.
     #[error(
         "after {seconds} s it is not done: {waits_for}. It goes on; \
          ask again, or see `saltern cluster status`"
     )]
     Late {
-        /// How long was waited.
+        /// The time that was waited, in seconds.
         seconds: u64,
-        /// For what.
+        /// A description of what is still pending.
         waits_for: String,
     },
 }
 
 impl DrainError {
-    /// sysexits.h: 69 if no master answers, 75 if it goes on, else the refusal's own.
+    /// Returns the exit code for this error: 69 if no master responds, 75 for a timeout, and
+    /// otherwise the code of the master's refusal.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Unreached { .. } => 69,
@@ -62,33 +64,37 @@ impl DrainError {
     }
 }
 
-/// Moves the minions and the leadership of this machine's master away, at most `within`, and ends
-/// it unless it is to `stay`.
-pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), MasterCliError> {
+/// Moves the minions and the Raft leadership of this machine's master to other masters, and prints
+/// the progress. Then stops the master, unless `stay` is set.
+///
+/// Fails if the master is unreachable or refuses, if the drain takes longer than `timeout`, or if
+/// the master does not exit in time. The drain continues after a timeout.
+pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(), MasterCliError> {
     let api = LocalApi { socket: &config.socket };
-    let mut answer = api.change(config, MemberChange::Drain, false).await?;
-    for step in &answer.plan.steps {
+    let mut response = api.change(config, MemberChange::Drain, false).await?;
+    for step in &response.plan.steps {
         println!("{step}");
     }
 
-    let mut told = None;
-    let waited = async {
-        while !answer.complete {
-            if answer.waits_for != told {
-                told.clone_from(&answer.waits_for);
-                println!("{}", told.as_deref().unwrap_or("under way"));
+    // Poll with dry runs until the drain is complete, and print each change of its status.
+    let mut last_printed = None;
+    let drained = async {
+        while !response.complete {
+            if response.waits_for != last_printed {
+                last_printed.clone_from(&response.waits_for);
+                println!("{}", last_printed.as_deref().unwrap_or("under way"));
             }
             tokio::time::sleep(LOOK_EVERY).await;
-            answer = api.change(config, MemberChange::Drain, true).await?;
+            response = api.change(config, MemberChange::Drain, true).await?;
         }
         Ok::<_, DrainError>(())
     };
 
-    match tokio::time::timeout(within, waited).await {
-        Ok(done) => done?,
+    match tokio::time::timeout(timeout, drained).await {
+        Ok(result) => result?,
         Err(_) => {
-            let waits_for = told.unwrap_or_else(|| "it is under way".into());
-            return Err(DrainError::Late { seconds: within.as_secs(), waits_for }.into());
+            let waits_for = last_printed.unwrap_or_else(|| "it is under way".into());
+            return Err(DrainError::Late { seconds: timeout.as_secs(), waits_for }.into());
         }
     }
 
@@ -100,17 +106,19 @@ pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), 
         return Ok(());
     }
 
+    // Stop the master, and wait until its socket no longer accepts connections.
     api.ask::<_, ()>("/v1/master/stop", &()).await?;
-    let ended = async {
+    let exited = async {
         while UnixStream::connect(&config.socket).await.is_ok() {
             tokio::time::sleep(LOOK_EVERY / 5).await;
         }
     };
-    let late = |_| DrainError::Late {
+    let timed_out = |_| DrainError::Late {
         seconds: END_WITHIN.as_secs(),
         waits_for: "it has not ended yet".into(),
     };
-    tokio::time::timeout(END_WITHIN, ended).await.map_err(late)?;
+    tokio::time::timeout(END_WITHIN, exited).await.map_err(timed_out)?;
+
     println!(
         "{} is drained and has ended; after its next start take it back with: \
          saltern-master undrain",
@@ -119,23 +127,27 @@ pub async fn drain(config: &Config, stay: bool, within: Duration) -> Result<(), 
     Ok(())
 }
 
-/// Lets this machine's master take minions again.
+/// Lets this machine's master accept minions again after a drain.
+///
+/// Fails if the master is unreachable or refuses.
 pub async fn undrain(config: &Config) -> Result<(), MasterCliError> {
-    let answer =
+    let response =
         LocalApi { socket: &config.socket }.change(config, MemberChange::Undrain, false).await?;
-    match answer.plan.steps.first() {
+    match response.plan.steps.first() {
         Some(step) => println!("{step}"),
         None => println!("{} is not draining: nothing to do", config.id),
     }
     Ok(())
 }
 
-/// The API of the running master.
+/// A client for the API of the master that runs on this machine.
 struct LocalApi<'a> {
     socket: &'a Path,
 }
 
 impl LocalApi<'_> {
+    /// Requests a membership `change` for this machine's master. With `dry_run`, this only returns
+    /// the plan and its progress.
     async fn change(
         &self,
         config: &Config,
@@ -147,20 +159,22 @@ impl LocalApi<'_> {
         self.ask("/v1/cluster/members", &request).await
     }
 
+    /// Posts `body` as JSON to the API route `path`, and returns the value of the response.
     async fn ask<B: Serialize, T: DeserializeOwned>(
         &self,
         path: &str,
         body: &B,
     ) -> Result<T, DrainError> {
-        let unreached = |cause: String| DrainError::Unreached { socket: self.socket.into(), cause };
+        let unreachable =
+            |cause: String| DrainError::Unreached { socket: self.socket.into(), cause };
         let exchange = async {
             let stream = UnixStream::connect(self.socket).await?;
             post_json(stream, "localhost", path, None, body).await
         };
         let (_status, bytes) = tokio::time::timeout(ANSWER_TIMEOUT, exchange)
             .await
-            .map_err(|_| unreached("no answer in time".into()))?
-            .map_err(|cause| unreached(cause.to_string()))?;
+            .map_err(|_| unreachable("no answer in time".into()))?
+            .map_err(|cause| unreachable(cause.to_string()))?;
 
         if let Ok(Answer { value, .. }) = serde_json::from_slice::<Answer<T>>(&bytes) {
             return Ok(value);
@@ -168,7 +182,7 @@ impl LocalApi<'_> {
 
         match serde_json::from_slice::<ApiErrorBody>(&bytes) {
             Ok(ApiErrorBody { error }) => Err(DrainError::Refused(error)),
-            Err(error) => Err(unreached(format!(
+            Err(error) => Err(unreachable(format!(
                 "it answers with something else ({error}); is it of the same version?"
             ))),
         }

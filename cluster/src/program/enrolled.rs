@@ -1,9 +1,12 @@
-//! Checks a master's configuration against what it was bootstrapped or joined with.
+//! Checks a master's configuration against the values with which it created or joined the cluster.
 //!
-//! Name, addresses, region and zone stand in its certificates and in the signed master list, where
-//! masters and minions read them. A master that obeyed other values would listen where no peer
-//! calls, so it refuses to start and says how they are changed. What concerns this machine only
-//! (`interface` beside an unchanged `advertise`) takes effect.
+//! A master's name, addresses, region and zone are stored in its certificates and in the signed
+//! master list, where other masters and minions read them. With different values, the master would
+//! listen where no peer connects. It therefore refuses to start, and explains how to change the
+//! values.
+//!
+//! A change that concerns only this machine, such as a new `interface` with the same `advertise`,
+//! is allowed.
 
 use saltern_config::Config;
 use saltern_consensus::pki::Credentials;
@@ -11,50 +14,54 @@ use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::master::{Endpoints, MasterRecord, MasterState, Role};
 use std::path::PathBuf;
 
-/// How a master changes whose peers have no majority without it, so that they cannot give it a
-/// fresh id.
+/// The advice for changing a master's settings if the other masters have no majority without it,
+/// and so cannot give it a new id.
 const REPLACE: &str = "the other masters are too few to enrol it anew, so to change that, \
                        join a new master with the new values while this one runs, \
                        and then remove this one (saltern cluster remove)";
 
-/// Why a configuration does not fit its data directory.
+/// A mismatch between a master's configuration and its data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum Mismatch {
-    /// The directory is another master's.
+    /// The data directory belongs to a different master.
     #[error(
         "{dir} belongs to the master {owner}, and this one is configured as {configured}: \
          correct `data_dir`, or set `id: {owner}` if this is that master. \
          To rename a master, remove it (saltern cluster remove) and join with an empty directory"
     )]
     Owner { dir: PathBuf, owner: String, configured: String },
-    /// The master list holds other values.
+    /// The cluster knows this master under different addresses, or a different region or zone.
     #[error(
         "the cluster knows this master with {changes}: configure what the cluster knows; {remedy}"
     )]
     Settings { changes: String, remedy: String },
 }
 
-/// Refuses the data directory of another master. Credentials that cannot be read are left to the
-/// command, which says more of them.
+/// Checks that the data directory belongs to the master that `config` names.
+///
+/// Fails if it holds another master's credentials. Unreadable credentials are ignored here, because
+/// the command itself reports them in more detail.
 pub fn require_own_dir(config: &Config) -> Result<(), Mismatch> {
     match Credentials::load(&SystemDisk, &config.data_dir) {
-        Ok(held) if held.name != config.id => Err(Mismatch::Owner {
+        Ok(credentials) if credentials.name != config.id => Err(Mismatch::Owner {
             dir: config.data_dir.clone(),
-            owner: held.name,
+            owner: credentials.name,
             configured: config.id.clone(),
         }),
         Ok(_) | Err(_) => Ok(()),
     }
 }
 
-/// Refuses addresses, a region or a zone that the cluster does not know. `rejoin` is that command,
-/// with this master's flags.
+/// Checks that the configured addresses, region and zone are those that the cluster knows.
+///
+/// Fails with the differences and advice on how to change them. `rejoin` is the `rejoin` command
+/// line with this master's flags, for use in that advice.
 pub fn require_same_settings(
     config: &Config,
-    held: &Credentials,
+    credentials: &Credentials,
     rejoin: &str,
 ) -> Result<(), Mismatch> {
-    let known = settings(&held.endpoints, &held.region, &held.zone);
+    let known = settings(&credentials.endpoints, &credentials.region, &credentials.zone);
     let configured = settings(&config.endpoints(), &config.region, &config.zone);
     let differing = known.iter().zip(&configured).filter(|(known, configured)| known != configured);
     let changes: Vec<_> =
@@ -63,15 +70,18 @@ pub fn require_same_settings(
         return Ok(());
     }
 
-    let votes = |peer: &&MasterRecord| {
-        peer.id != held.master && peer.role == Role::Voter && peer.state != MasterState::Joining
+    // A rejoin needs a quorum without this master, which takes at least two other voters.
+    let is_other_voter = |peer: &&MasterRecord| {
+        peer.id != credentials.master
+            && peer.role == Role::Voter
+            && peer.state != MasterState::Joining
     };
-    let others = held
+    let other_voters = credentials
         .master_list
-        .verify(&held.ca)
-        .map_or(0, |master_list| master_list.masters.iter().filter(votes).count());
+        .verify(&credentials.ca)
+        .map_or(0, |master_list| master_list.masters.iter().filter(is_other_voter).count());
 
-    let remedy = if others < 2 {
+    let remedy = if other_voters < 2 {
         REPLACE.to_owned()
     } else {
         format!(
@@ -83,7 +93,7 @@ pub fn require_same_settings(
     Err(Mismatch::Settings { changes: changes.join(", "), remedy })
 }
 
-/// What the master list says of a master, by the keys of the configuration.
+/// Returns the values that the master list records for a master, each with its configuration key.
 fn settings(endpoints: &Endpoints, region: &str, zone: &str) -> [(&'static str, String); 7] {
     [
         ("advertise", endpoints.session.host().to_string()),

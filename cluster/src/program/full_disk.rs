@@ -1,9 +1,12 @@
-//! A master whose write met a full disk starts anew in the same process id, once there is room.
+//! Restarts a master, under the same process id, after one of its writes has hit a full disk.
 //!
-//! The reserve ([`saltern_consensus::space`]) cannot prevent such a write when another program
-//! fills the disk between two looks, or while the master is frozen. The engine remembers the
-//! failure, also that of its own work in the background, and only opening the stores again tells
-//! what reached the disk. The new program does the waiting, so that nothing is open meanwhile.
+//! The disk reserve ([`saltern_consensus::space`]) cannot prevent such a write if another program
+//! fills the disk between two checks, or while the master is frozen. The storage engine remembers
+//! the failure, even one from its own background work. Only reopening the stores reveals what
+//! reached the disk.
+//!
+//! The restarted program waits for free space before it opens the stores, so nothing is open in the
+//! meantime.
 
 use saltern_config::Config;
 use saltern_consensus::pki::Credentials;
@@ -12,22 +15,25 @@ use saltern_members::drill::down;
 use saltern_pubsub::signals::exec_unless_stopping;
 use std::time::Duration;
 
-/// Pause between two looks at the disk, and between two signs of life for systemd.
+/// The interval between checks of the free disk space, and between notifications of systemd's
+/// watchdog.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Puts a program in the place of this one that waits for room and then runs. Returns only if that
-/// fails.
+/// Replaces this process with a new run of the master, which waits for free disk space before it
+/// starts. Returns only if that fails.
 pub fn start_anew() -> std::io::Error {
     exec_unless_stopping(down::same_program().env(down::FULL_VARIABLE, "1"))
 }
 
-/// Whether this program has taken the place of one that met a full disk.
+/// Returns whether this process was restarted because a write hit a full disk.
 pub fn was_met() -> bool {
     std::env::var_os(down::FULL_VARIABLE).is_some()
 }
 
-/// Waits until the whole reserve is free: opening the stores writes. A disk that does not tell its
-/// room is left to the start.
+/// Waits until the entire disk reserve is free again, because opening the stores writes to the
+/// disk.
+///
+/// Also returns if the free space cannot be measured, and leaves any error to the normal startup.
 pub async fn wait_for_room(config: &Config, credentials: &Credentials) {
     let watched = Watched {
         master: credentials.master,
@@ -37,15 +43,20 @@ pub async fn wait_for_room(config: &Config, credentials: &Credentials) {
         quota: None,
     };
 
-    let mut told = false;
+    let mut has_warned = false;
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let Some(room) = space::look(&watched).ok().filter(|room| room.level() != Level::Normal)
+        let Some(disk_space) =
+            space::look(&watched).ok().filter(|disk_space| disk_space.level() != Level::Normal)
         else {
             return;
         };
-        if !std::mem::replace(&mut told, true) {
-            tracing::warn!(reason = %room, "this master waits for room on its disk, and then goes on by itself");
+        if !has_warned {
+            has_warned = true;
+            tracing::warn!(
+                reason = %disk_space,
+                "this master waits for room on its disk, and then goes on by itself"
+            );
         }
 
         // Outside systemd this does nothing.

@@ -44,10 +44,10 @@ pub(super) fn silence_raft() {
     RAFT_IS_SILENCED.store(true, Ordering::Relaxed);
 }
 
-/// Returns the filter for the configured level.
+/// Returns the `tracing` filter for the configured level.
 ///
-/// The Raft library's remarks on elections and unreachable peers appear only at the levels debug
-/// and trace. The master itself tells operators about the leader and the quorum.
+/// The Raft library's messages about elections and unreachable peers appear only at the levels
+/// debug and trace. The master logs its own messages about the leader and the quorum.
 fn directives(config: &Config) -> String {
     let level = config.log_level.directive();
     match config.log_level {
@@ -58,7 +58,7 @@ fn directives(config: &Config) -> String {
     }
 }
 
-/// The layer that carries out [`silence_raft`].
+/// The `tracing` layer that drops the Raft library's messages after [`silence_raft`].
 struct RaftSilencer;
 
 impl<S: Subscriber> Layer<S> for RaftSilencer {

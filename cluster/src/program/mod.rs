@@ -1,9 +1,18 @@
-//! The commands of `saltern-master`: `init`, `join`, `run`, `drain`, `undrain`, `rejoin`,
-//! `restore`, `recover`, `root-key`, `check`, and their exit codes.
+//! The subcommands of `saltern-master` and their exit codes: `init`, `join`, `run`, `drain`,
+//! `undrain`, `rejoin`, `restore`, `recover`, `root-key` and `check`.
 //!
-//! A command that fails says so in one line on stderr. Exit codes are those of sysexits.h: 64
-//! usage, 65 data that cannot be trusted, 66 an input that cannot be read, 69 no master reachable,
-//! 70 a fault of the master, 71 the system, 74 the disk, 75 try again, 77 denied, 78 configuration.
+//! A command that fails prints one line to stderr. The exit codes follow sysexits.h:
+//!
+//! - 64: wrong usage
+//! - 65: corrupt data
+//! - 66: unreadable input
+//! - 69: no master is reachable
+//! - 70: internal error of the master
+//! - 71: operating system error
+//! - 74: disk error
+//! - 75: temporary failure, try again
+//! - 77: permission denied
+//! - 78: wrong configuration
 
 mod capacity;
 mod check;
@@ -37,7 +46,8 @@ use std::os::unix::process::CommandExt;
 use std::process::ExitStatus;
 use zeroize::Zeroizing;
 
-/// Longest join token, in bytes: addresses of every master that there may be.
+/// The maximum length of a join token, in bytes. It is enough for the addresses of the largest
+/// possible cluster.
 const JOIN_TOKEN_BYTES_MAX: u64 = 64 * 1024;
 
 /// One master of a Saltern cluster.
@@ -48,18 +58,18 @@ pub struct Arguments {
     command: MasterCommand,
     #[command(flatten)]
     flags: saltern_config::Flags,
-    /// Root has opened the root key and the archive for this process
+    /// Internal: receive the root key and the archive from the root process on standard input
     #[arg(long, hide = true)]
     inputs_on_stdin: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum MasterCommand {
-    /// Make a new cluster, of which this is the first master, and its root key for the safe
+    /// Create a new cluster with this machine as its first master, and write its root key
     #[command(after_help = "Example:\n  saltern-master init --root-key /media/safe/saltern.root")]
     Init(root_key::NewRootKey),
-    /// Become a master of an existing cluster, with the token that `saltern cluster join-token`
-    /// prints on one of its masters
+    /// Join an existing cluster, with a token from `saltern cluster join-token` on one of its
+    /// masters
     #[command(after_help = "The token is read from standard input, or asked for: \
                             what stands on a command line is seen by every user of the\n\
                             machine.\n\n\
@@ -71,17 +81,18 @@ enum MasterCommand {
     },
     /// Run this master until SIGTERM
     Run,
-    /// Come back under a fresh id after this master's data was found corrupt; needs no token
+    /// Rejoin the cluster under a new id after this master's data was found corrupt; needs no token
     #[command(after_help = "The other masters give this one a fresh id, \
                             on proof of its old certificate. All of the suspect\n\
                             data is moved into DATA_DIR/quarantined-TIME. \
                             Running it again after any failure is harmless.")]
     Rejoin {
-        /// Although nothing was found wrong with the data
+        /// Rejoin even though no corruption was found
         #[arg(long)]
         force: bool,
     },
-    /// Make a new cluster out of an archive and the root key, with this machine as its first master
+    /// Create a new cluster from a backup archive and the root key, with this machine as its first
+    /// master
     #[command(after_help = "The archive comes from `saltern snapshot save`, \
                             the root key from `saltern-master init`. Nothing is\n\
                             written before every byte of both was checked. \
@@ -89,54 +100,54 @@ enum MasterCommand {
                             were open are cancelled. Run it on one machine only: \
                             the others join it.")]
     Restore(restore::RestoreArguments),
-    /// After a majority of the masters was lost for good: show what this one holds, or let it carry
-    /// on alone
+    /// Recover from the permanent loss of a majority of the masters: show this master's data, or
+    /// let it continue alone
     #[command(subcommand)]
     Recover(recover::RecoverCommand),
-    /// Write the root key anew after it was lost, with the help of a majority of the masters
+    /// Recreate a lost root key from the parts that a majority of the masters hold
     #[command(subcommand)]
     RootKey(root_key::RootKeyCommand),
-    /// Move this machine's minions and leadership to other masters, then end the running master
-    /// with exit code 0
+    /// Move this master's minions and leadership to other masters, then stop it with exit code 0
     #[command(after_help = "Minions are asked to move one after the other, \
                             over the setting drain_spread_ms. A job that runs on them goes\n\
                             on, and reports through another master. \
                             Once started again, the master takes no minions until `undrain`.")]
     Drain {
-        /// Leave it running, as a member without minions
+        /// Keep the master running, as a member without minions
         #[arg(long)]
         stay: bool,
-        /// How long that may take, in seconds; what is under way goes on
+        /// Time to wait for the drain, in seconds; the drain continues after a timeout
         #[arg(long, value_name = "SECONDS", default_value_t = 600)]
         timeout: u64,
     },
-    /// Let this machine's master take minions again
+    /// Let this machine's master accept minions again
     Undrain,
-    /// End a freeze of a drill: sent by the frozen master to itself
+    /// Internal: resume a master that a drill has frozen; the master starts this command itself
     #[command(hide = true)]
     Thaw {
         /// The frozen master's process id
         parent: i32,
-        /// When, in milliseconds
+        /// The delay before resuming, in milliseconds
         after_ms: u64,
     },
-    /// Verify the data directory of a master that is not running; changes nothing. Exit 0: sound,
-    /// 65: not, 75: in use
+    /// Verify the data directory of a stopped master without changing it. Exits with 0 if it is
+    /// intact, 65 if it is corrupt, and 75 if it is in use
     Check {
-        /// How the report is written
+        /// Format of the report
         #[arg(long, short = 'o', value_enum, default_value = "table")]
         output: check::Format,
     },
 }
 
 impl MasterCommand {
-    /// Opening log or tables counts as writing.
+    /// Returns whether the command may write to the data directory. Merely opening the log or the
+    /// tables counts as writing.
     fn writes_data_dir(&self) -> bool {
         !matches!(self, Self::RootKey(_) | Self::Drain { .. } | Self::Undrain | Self::Thaw { .. })
     }
 }
 
-/// Why a command failed, with its exit code.
+/// The reason why a `saltern-master` command failed. Each variant maps to an exit code.
 #[derive(Debug, thiserror::Error)]
 enum MasterCliError {
     #[error(transparent)]
@@ -205,6 +216,7 @@ enum MasterCliError {
 }
 
 impl MasterCliError {
+    /// Returns the process exit code for this error, following sysexits.h.
     fn exit_code(&self) -> u8 {
         match self {
             Self::Config(error) => error.exit_code(),
@@ -217,8 +229,8 @@ impl MasterCliError {
             Self::RootKey(_) => 77,
             Self::JoinToken(_) | Self::NoInput(_) => 64,
             Self::Owner { .. } | Self::Signals(_) => 71,
-            // The configuration is right, and systemd does not start a master again that ends with
-            // 78.
+            // A read-only or full disk is not a configuration error. The difference matters because
+            // systemd does not restart a master that exits with 78.
             Self::Start(StartError::Store(StoreError::ReadOnly { .. })) => EXIT_DISK,
             Self::Start(error) if error.is_disk_full() => EXIT_DISK,
             Self::Bootstrap(error) if error.is_disk_full() => EXIT_DISK,
@@ -240,15 +252,19 @@ impl MasterCliError {
     }
 }
 
-/// Runs one command to its end and gives its exit code.
+/// Runs one `saltern-master` command to completion and returns its exit code. An error is printed
+/// to stderr.
 pub async fn main_of(arguments: Arguments) -> u8 {
     main_beside(arguments, |_| ()).await
 }
 
-/// The same, with something that begins beside a master that `run` has started: the load of a
-/// benchmark, which would measure its own way to the master if it came from outside.
-pub async fn main_beside(arguments: Arguments, beside: impl FnOnce(&Node)) -> u8 {
-    match carry_out(arguments, beside).await {
+/// Runs one `saltern-master` command like `run_command`, and calls `on_started` once the `run`
+/// subcommand has started the master.
+///
+/// Benchmarks use the hook to generate load inside the process. Load from outside would mostly
+/// measure the path to the master.
+pub async fn main_beside(arguments: Arguments, on_started: impl FnOnce(&Node)) -> u8 {
+    match carry_out(arguments, on_started).await {
         Ok(code) => code,
         Err(error) => {
             eprintln!("saltern-master: {error}");
@@ -257,7 +273,15 @@ pub async fn main_beside(arguments: Arguments, beside: impl FnOnce(&Node)) -> u8
     }
 }
 
-async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u8, MasterCliError> {
+/// Loads the configuration and runs the command. Returns its exit code.
+///
+/// If root runs a command that writes to another user's data directory, the command is executed
+/// again as that user.
+async fn carry_out(
+    arguments: Arguments,
+    on_started: impl FnOnce(&Node),
+) -> Result<u8, MasterCliError> {
+    // `thaw` needs no configuration.
     if let MasterCommand::Thaw { parent, after_ms } = arguments.command {
         let thawed =
             saltern_members::drill::down::thaw(parent, std::time::Duration::from_millis(after_ms))
@@ -270,40 +294,46 @@ async fn carry_out(arguments: Arguments, beside: impl FnOnce(&Node)) -> Result<u
     let uname = rustix::system::uname();
     let config =
         Config::load(&arguments.flags, std::env::vars(), &uname.nodename().to_string_lossy())?;
-    let not_run =
+    let owner_error =
         |source| MasterCliError::Owner { dir: config.data_dir.display().to_string(), source };
+
+    // This process was already restarted as the directory's owner. Root has opened its inputs.
     if arguments.inputs_on_stdin {
-        let inputs = Inputs::receive(std::io::stdin()).map_err(not_run)?;
-        return work(arguments, config, inputs, beside).await;
+        let inputs = Inputs::receive(std::io::stdin()).map_err(owner_error)?;
+        return work(arguments, config, inputs, on_started).await;
     }
 
+    // Open the inputs with the caller's privileges. For every command but `init`, then replace this
+    // process with one that runs as the owner, if that is needed.
     let inputs = open_inputs(&arguments.command, &config)?;
     let owner = Owner::of(&config.data_dir).filter(|_| arguments.command.writes_data_dir());
-    let as_owner = owner.map(|owner| owner.command(&inputs));
-    let MasterCommand::Init(new) = &arguments.command else {
-        return match as_owner {
-            Some(command) => Err(not_run(command.map_err(not_run)?.exec())),
-            None => work(arguments, config, inputs, beside).await,
+    let owner_command = owner.map(|owner| owner.command(&inputs));
+    let MasterCommand::Init(new_root_key) = &arguments.command else {
+        return match owner_command {
+            Some(command) => Err(owner_error(command.map_err(owner_error)?.exec())),
+            None => work(arguments, config, inputs, on_started).await,
         };
     };
 
-    // This process stays, to take the root key out of the safe again if no cluster comes to be.
-    let new = new.clone();
+    // For `init`, this process stays alive, so that it can delete the new root key if no cluster
+    // gets created.
+    let new_root_key = new_root_key.clone();
 
     let exit_code =
         |status: ExitStatus| status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(70);
-    let done = match as_owner {
+    let result = match owner_command {
         Some(command) => {
-            command.and_then(|mut command| command.status()).map(exit_code).map_err(not_run)
+            command.and_then(|mut command| command.status()).map(exit_code).map_err(owner_error)
         }
-        None => work(arguments, config.clone(), inputs, beside).await,
+        None => work(arguments, config.clone(), inputs, on_started).await,
     };
 
-    new.discard_unless_bootstrapped(&config);
-    done
+    new_root_key.discard_unless_bootstrapped(&config);
+    result
 }
 
-/// Opens what a command needs from outside the data directory, with the rights of its caller.
+/// Opens the files that `command` needs from outside the data directory, with the privileges of the
+/// user who ran it. For `init`, this creates the root key.
 fn open_inputs(command: &MasterCommand, config: &Config) -> Result<Inputs, MasterCliError> {
     let root_key = match command {
         MasterCommand::Restore(arguments) => return arguments.open(),
@@ -324,31 +354,36 @@ fn open_inputs(command: &MasterCommand, config: &Config) -> Result<Inputs, Maste
     Ok(Inputs { root_key, archive: None })
 }
 
-/// The join token, from standard input if that is no terminal; one that was `shown` on the command
-/// line is refused.
-fn join_token(shown: Option<String>) -> Result<Zeroizing<String>, MasterCliError> {
-    if shown.is_some() {
+/// Reads the join token from standard input, with a prompt if that is a terminal.
+///
+/// Fails if a token was given as a command-line `argument`, because every user of the machine can
+/// see it there.
+fn join_token(argument: Option<String>) -> Result<Zeroizing<String>, MasterCliError> {
+    if argument.is_some() {
         let cause = "every user of this machine sees a token on the command line: \
                      make another one, and pipe it in (saltern cluster join-token | \
                      saltern-master join)";
         return Err(MasterCliError::JoinToken(cause.into()));
     }
 
-    let unread = |error: std::io::Error| MasterCliError::JoinToken(format!("no token: {error}"));
+    let read_error =
+        |error: std::io::Error| MasterCliError::JoinToken(format!("no token: {error}"));
     if std::io::stdin().is_terminal() {
-        return ask_secret("Join token: ").map_err(unread);
+        return ask_secret("Join token: ").map_err(read_error);
     }
 
     let mut line = Zeroizing::new(String::new());
-    std::io::stdin().lock().take(JOIN_TOKEN_BYTES_MAX).read_line(&mut line).map_err(unread)?;
+    std::io::stdin().lock().take(JOIN_TOKEN_BYTES_MAX).read_line(&mut line).map_err(read_error)?;
     Ok(Zeroizing::new(line.trim().to_owned()))
 }
 
+/// Runs the subcommand in this process and returns its exit code. Commands that use an existing
+/// data directory lock it first.
 async fn work(
     arguments: Arguments,
     config: Config,
     inputs: Inputs,
-    beside: impl FnOnce(&Node),
+    on_started: impl FnOnce(&Node),
 ) -> Result<u8, MasterCliError> {
     match arguments.command {
         MasterCommand::Init(arguments) => {
@@ -371,12 +406,12 @@ async fn work(
         }
         MasterCommand::Run => {
             saltern_members::drill::down::serve_out().await;
-            let _claim = Claim::take(&config.data_dir)?;
+            let _lock = Claim::take(&config.data_dir)?;
             enrolled::require_own_dir(&config)?;
-            run::run(config, &arguments.flags.with_command("rejoin"), beside).await.map(|()| 0)
+            run::run(config, &arguments.flags.with_command("rejoin"), on_started).await.map(|()| 0)
         }
         MasterCommand::Rejoin { force } => {
-            let _claim = Claim::take(&config.data_dir)?;
+            let _lock = Claim::take(&config.data_dir)?;
             enrolled::require_own_dir(&config)?;
             let disk = SystemDisk;
             let entropy = SystemEntropy;
@@ -385,11 +420,11 @@ async fn work(
             Ok(0)
         }
         MasterCommand::Restore(arguments) => {
-            let _claim = Claim::take(&config.data_dir)?;
+            let _lock = Claim::take(&config.data_dir)?;
             restore::run(config, arguments, inputs).await
         }
         MasterCommand::Recover(command) => {
-            let _claim = Claim::take(&config.data_dir)?;
+            let _lock = Claim::take(&config.data_dir)?;
             enrolled::require_own_dir(&config)?;
             recover::run(config, command, inputs).await
         }
@@ -400,15 +435,15 @@ async fn work(
         MasterCommand::Drain { stay, timeout } => {
             drain::drain(&config, stay, std::time::Duration::from_secs(timeout)).await.map(|()| 0)
         }
-        // Carried out above, without a configuration.
+        // The caller has already handled `thaw`, before loading the configuration.
         MasterCommand::Thaw { .. } => Ok(0),
         MasterCommand::Undrain => drain::undrain(&config).await.map(|()| 0),
         MasterCommand::Check { output } => {
-            let _claim = Claim::take(&config.data_dir)?;
+            let _lock = Claim::take(&config.data_dir)?;
             let dir = config.data_dir.clone();
 
-            let looked = tokio::task::spawn_blocking(move || check::look(&dir)).await;
-            let report = looked
+            let result = tokio::task::spawn_blocking(move || check::look(&dir)).await;
+            let report = result
                 .map_err(|error| MasterCliError::Core(format!("the check ended early: {error}")))?;
             let report = report.map_err(MasterCliError::Unchecked)?;
             print!(

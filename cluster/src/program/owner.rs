@@ -1,15 +1,15 @@
-//! Root does not work in a data directory of another user: the command is run anew as that user.
+//! Keeps root from working in another user's data directory, by running the command again as that
+//! user.
 //!
-//! Packages give the directory to the user that masters run as, while people found, join, restore
-//! and mend masters as root. That user can put a link anywhere in the directory, and the storage
-//! engine follows links.
+//! The packages give the data directory to the user that the master runs as, but operators
+//! bootstrap, join, restore and repair masters as root. That user could place a symbolic link
+//! anywhere in the directory, and the storage engine would follow it with root's privileges.
 //!
-//! ```text
-//!   root: opens the root key and the archive ─▶ a socket, as standard input ─▶ the same command line, as the directory's owner
-//! ```
+//! Root first opens the root key and the archive, if the command needs them. It then starts the
+//! same command line as the directory's owner, and passes both over a socket on standard input.
 //!
-//! **It refuses** to pass on the passphrase, root's groups, or variables that a master does not
-//! read.
+//! The new process does not get the passphrase, root's groups, or any environment variable that a
+//! master does not read.
 
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
@@ -29,7 +29,8 @@ use std::path::Path;
 use std::process::Command;
 use zeroize::Zeroizing;
 
-/// Beginnings of the variables that are passed on: the master's own, the loader's and systemd's.
+/// The prefixes of the environment variables that are passed to the new process: those of the
+/// master, the dynamic loader and systemd.
 const VARIABLES: [&str; 8] = [
     "SALTERN_MASTER_",
     "SALTERN_LOG",
@@ -41,31 +42,35 @@ const VARIABLES: [&str; 8] = [
     "WATCHDOG_",
 ];
 
-/// The user, other than root, that decides what is in a data directory.
+/// A user other than root who controls the contents of a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Owner {
     user: u32,
     group: u32,
 }
 
-/// What a command needs from outside the data directory, and perhaps only root may open.
+/// The files that a command needs from outside the data directory. Possibly only root may open
+/// them.
 #[derive(Debug, Default)]
 pub struct Inputs {
-    /// Of `init`, `restore` and `recover apply`.
+    /// The root key, for `init`, `restore` and `recover apply`.
     pub root_key: Option<RootKey>,
-    /// Of `restore`.
+    /// The backup archive, for `restore`.
     pub archive: Option<File>,
 }
 
 impl Owner {
-    /// Whom this process has to become to work in `dir`, if it is root: the owner of a link on the
-    /// way there, or else of the directory, or else of the one in which it will be made.
+    /// Returns the user that root has to switch to in order to work in `dir`. Returns `None` if
+    /// this process is not root, or if root controls the directory.
+    ///
+    /// If the path has a symbolic link that root does not own, this is the link's owner. Otherwise
+    /// it is the owner of `dir`, or of its nearest existing ancestor.
     pub fn of(dir: &Path) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             return None;
         }
 
-        // Without a slash at its end, behind which a link would be followed.
+        // Remove a trailing slash, which would make `symlink_metadata` follow a link.
         let dir = std::path::absolute(dir.components().as_path()).ok()?;
         let mut entries = dir.ancestors().filter_map(|path| path.symlink_metadata().ok());
         let link = entries.find(|entry| entry.is_symlink() && entry.uid() != 0);
@@ -73,7 +78,10 @@ impl Owner {
         (deciding.uid() != 0).then(|| Self { user: deciding.uid(), group: deciding.gid() })
     }
 
-    /// This process's command line, to be run as the owner.
+    /// Builds a command that repeats this process's command line as the owner, and passes `inputs`
+    /// to it.
+    ///
+    /// Fails if the inputs cannot be sent over a socket.
     pub fn command(self, inputs: &Inputs) -> io::Result<Command> {
         let mut command = Command::new("/proc/self/exe");
         let passed = std::env::vars()
@@ -89,7 +97,9 @@ impl Owner {
 }
 
 impl Inputs {
-    /// Takes them from the socket that [`Owner::command`] made.
+    /// Receives the inputs from the socket that [`Owner::command`] has created.
+    ///
+    /// Fails if `socket` cannot be read or the root key is invalid.
     pub fn receive(socket: impl AsFd) -> io::Result<Self> {
         let mut cluster = [0; 16];
         let mut key = Zeroizing::new([0; 32]);
@@ -97,6 +107,8 @@ impl Inputs {
         let mut control = RecvAncillaryBuffer::new(&mut space);
         let mut parts = [IoSliceMut::new(&mut cluster), IoSliceMut::new(key.as_mut_slice())];
         let received = recvmsg(socket, &mut parts, &mut control, RecvFlags::CMSG_CLOEXEC)?;
+
+        // The datagram's bytes are the root key, and the archive is an attached file descriptor.
         let mut inputs = Self::default();
         if received.bytes > 0 {
             let key = Share::from_bytes(&key).map_err(io::Error::other)?;
@@ -109,8 +121,10 @@ impl Inputs {
         Ok(inputs)
     }
 
-    /// A socket in which one datagram waits: cluster and key, or no bytes; beside them the
-    /// archive's descriptor.
+    /// Returns a socket on which one datagram with these inputs is waiting.
+    ///
+    /// The datagram holds the cluster id and the root key, or no bytes if there is no key. The
+    /// archive is attached as a file descriptor.
     fn send(&self) -> io::Result<OwnedFd> {
         let (sender, receiver) = UnixDatagram::pair()?;
         let bytes = |root: &RootKey| {

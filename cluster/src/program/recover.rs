@@ -1,4 +1,5 @@
-//! `saltern-master recover plan` and `apply`.
+//! `saltern-master recover plan` and `recover apply`, which recover a cluster that has lost a
+//! majority of its masters.
 
 use super::MasterCliError;
 use super::owner::Inputs;
@@ -14,30 +15,29 @@ use saltern_wire::files::TreeKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The two steps.
+/// The two steps of a recovery.
 #[derive(Debug, clap::Subcommand)]
 pub enum RecoverCommand {
-    /// Show what this master holds, which survivor to choose and what would be lost; decides
-    /// nothing
+    /// Show this master's data, which survivor to choose and what would be lost; changes nothing
     #[command(after_help = "Run it on every survivor, with its master stopped, \
                             and carry the lines that begin with `report` to one of\n\
                             them: it compares them.\n\n\
                             Example:\n  saltern-master recover plan --report '{\"cluster\":…}'")]
     Plan {
-        /// The line that another survivor printed
+        /// The report line that another survivor printed
         #[arg(long = "report", value_name = "LINE")]
         reports: Vec<String>,
     },
-    /// Let this master carry on alone, with everything that it holds; the lost ones are refused
-    /// from then on
+    /// Let this master continue alone with all of its data; the lost masters are refused from then
+    /// on
     #[command(after_help = "Look at `recover plan` first. \
                             Running it again after any failure is harmless.")]
     Apply {
-        /// The cluster, as `recover plan` names it
+        /// The cluster's id, as `recover plan` shows it
         #[arg(long, value_name = "CLUSTER-ID")]
         confirm: ClusterId,
-        /// A copy of the directory `repositories` of another survivor, for revisions of files that
-        /// this master lacks
+        /// A copy of another survivor's `repositories` directory, for file revisions that this
+        /// master lacks
         #[arg(long, value_name = "COPY", value_parser = copy_of_repositories)]
         repositories: Vec<PathBuf>,
         #[command(flatten)]
@@ -45,14 +45,21 @@ pub enum RecoverCommand {
     },
 }
 
-/// A mistyped path must not pass for an empty copy: its revisions would be forgotten.
+/// Parses the path of a copied `repositories` directory. Fails unless it contains a repository.
+///
+/// A mistyped path must not be taken for an empty copy, because the revisions in the real copy
+/// would then be lost.
 fn copy_of_repositories(text: &str) -> Result<PathBuf, &'static str> {
     let path = PathBuf::from(text);
     let has_any = TreeKind::ALL.iter().any(|tree| path.join(format!("{tree}.git")).is_dir());
     has_any.then_some(path).ok_or("name the directory that holds files.git or pillar.git")
 }
 
-/// Carries out a step.
+/// Runs `recover plan` or `recover apply` on a blocking thread, prints the result, and returns exit
+/// code 0.
+///
+/// Fails if the data directory or a report cannot be read, the root key is missing, or the recovery
+/// is refused.
 pub async fn run(
     config: Config,
     command: RecoverCommand,
@@ -62,28 +69,32 @@ pub async fn run(
         let engine: Arc<dyn Engine> = Arc::new(RocksEngine);
         match command {
             RecoverCommand::Plan { reports } => {
-                let own = report(&config, &engine, &SystemDisk)?;
-                let mut text = format!("{own}\n");
-                let line = own.line();
-                let others = reports
+                // Compare this master's report with those of the other survivors. The output ends
+                // with this master's report line, for the operator to copy.
+                let own_report = report(&config, &engine, &SystemDisk)?;
+                let mut text = format!("{own_report}\n");
+                let line = own_report.line();
+                let other_reports = reports
                     .iter()
                     .map(|line| Report::parse(line))
                     .collect::<Result<Vec<_>, _>>()?;
-                let plan = Plan::of(std::iter::once(own).chain(others).collect())?;
+                let plan = Plan::of(std::iter::once(own_report).chain(other_reports).collect())?;
                 text += &format!("{plan}\n\nreport {line}");
                 Ok(text)
             }
             RecoverCommand::Apply { confirm, repositories, .. } => {
                 let root_key = inputs.root_key.ok_or(MasterCliError::NoInput("root key"))?.key;
-                let edges = (&SystemDisk as _, &SystemEntropy as _, &SystemClock::new() as _);
-                Ok(apply(&config, confirm, root_key, &repositories, &engine, edges)?.to_string())
+                let dependencies =
+                    (&SystemDisk as _, &SystemEntropy as _, &SystemClock::new() as _);
+                Ok(apply(&config, confirm, root_key, &repositories, &engine, dependencies)?
+                    .to_string())
             }
         }
     };
 
-    let done = tokio::task::spawn_blocking(work).await;
-    let text: Result<String, MasterCliError> =
-        done.map_err(|error| MasterCliError::Core(format!("the command ended early: {error}")))?;
+    let joined = tokio::task::spawn_blocking(work).await;
+    let text: Result<String, MasterCliError> = joined
+        .map_err(|error| MasterCliError::Core(format!("the command ended early: {error}")))?;
     println!("{}", text?);
     Ok(0)
 }

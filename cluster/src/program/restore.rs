@@ -1,4 +1,4 @@
-//! `saltern-master restore`: arguments, the root key, and the work on a thread of its own.
+//! `saltern-master restore`, which creates a new cluster from a backup archive.
 
 use super::MasterCliError;
 use super::owner::Inputs;
@@ -14,41 +14,50 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// What is to be restored.
+/// The arguments of `saltern-master restore`.
 #[derive(Debug, clap::Args)]
 pub struct RestoreArguments {
-    /// The archive
+    /// The backup archive, from `saltern snapshot save`
     archive: PathBuf,
     /// The root key, as `saltern-master init` wrote it
     #[arg(long, value_name = "FILE", required_unless_present = "practice")]
     root_key: Option<PathBuf>,
-    /// A file with its passphrase; without it, it is read from standard input, or asked for
+    /// A file with the root key's passphrase; by default it is read from standard input or prompted
+    /// for
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Without the root key, to see what is in the archive: no minion follows such a cluster
+    /// Restore without the root key, to inspect the archive; minions will not connect to such a
+    /// cluster
     #[arg(long, conflicts_with_all = ["root_key", "passphrase_file", "replaces"])]
     practice: bool,
-    /// A further cluster whose minions are to follow; the archive's own does anyway
+    /// Another cluster whose minions should switch to the new one; the archive's own cluster is
+    /// always included
     #[arg(long, value_name = "CLUSTER-ID")]
     replaces: Vec<ClusterId>,
-    /// The generation of the new cluster, above that which its minions have seen; the archive's
-    /// plus 1000 by default
+    /// The generation of the new cluster, which must be higher than any that its minions have seen;
+    /// the default is the archive's plus 1000
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
 }
 
 impl RestoreArguments {
-    /// Opens the root key and the archive.
+    /// Opens the archive and decrypts the root key, if one was given.
+    ///
+    /// Fails if either file cannot be read or the passphrase is wrong.
     pub fn open(&self) -> Result<Inputs, MasterCliError> {
         let passphrase_file = self.passphrase_file.clone();
-        let held = self.root_key.clone().map(|root_key| HeldRootKey { root_key, passphrase_file });
-        let root_key = held.map(|held| held.open()).transpose()?;
-        let unread = |source| RestoreError::File { path: self.archive.clone(), source };
-        Ok(Inputs { root_key, archive: Some(File::open(&self.archive).map_err(unread)?) })
+        let key_file =
+            self.root_key.clone().map(|root_key| HeldRootKey { root_key, passphrase_file });
+        let root_key = key_file.map(|key_file| key_file.open()).transpose()?;
+        let read_error = |source| RestoreError::File { path: self.archive.clone(), source };
+        Ok(Inputs { root_key, archive: Some(File::open(&self.archive).map_err(read_error)?) })
     }
 }
 
-/// Restores and says what was restored.
+/// Restores the archive into the data directory on a blocking thread, prints a summary, and returns
+/// exit code 0.
+///
+/// Fails if `inputs` has no archive or the restore fails.
 pub async fn run(
     config: Config,
     arguments: RestoreArguments,
@@ -58,10 +67,12 @@ pub async fn run(
     let file = inputs.archive.ok_or(MasterCliError::NoInput("archive"))?;
     let root_key = inputs.root_key.map(|root| root.key);
     let request = RestoreRequest { archive, file, root_key, succeeds: replaces, generation };
+
     let work = move || {
         let engine: Arc<dyn Engine> = Arc::new(RocksEngine);
         restore(&config, &request, &engine, (&SystemDisk, &SystemEntropy, &SystemClock::new()))
     };
+
     let restored = tokio::task::spawn_blocking(work).await;
     let restored = restored
         .map_err(|error| MasterCliError::Core(format!("the restore ended early: {error}")))?;

@@ -1,5 +1,5 @@
-//! The root key on the command line: its file and its passphrase, and how a majority of the masters
-//! writes it anew.
+//! Handles the cluster's root key on the command line: its file, its passphrase, and recreating it
+//! from the parts that a majority of the masters hold.
 
 use super::MasterCliError;
 use saltern_config::Config;
@@ -19,45 +19,45 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
-/// Longest text that is read for a passphrase or for parts of a key, in bytes.
+/// The maximum size of the input for a passphrase or for the parts of a key, in bytes.
 const TEXT_BYTES_MAX: u64 = 16 * 1024;
 
-/// How a line with a part of the key begins.
+/// The first word of a line that holds one master's part of the root key.
 const PART: &str = "saltern-root-key-part";
 
-/// Where a root key is to be written, and under which passphrase.
+/// The arguments for writing a root key: its file and its passphrase.
 #[derive(Debug, Clone, clap::Args)]
 pub struct NewRootKey {
-    /// The file for the root key, which must not exist. Keep it in a safe, on no master: restoring
-    /// a backup and recovering from a lost majority need it
+    /// The file to create for the root key. Store it safely and not on a master: you need it to
+    /// restore a backup or recover from a lost majority
     #[arg(long, value_name = "FILE")]
     root_key: PathBuf,
-    /// A file with the passphrase for it, at least 12 bytes; without it, it is read from standard
-    /// input, or asked for
+    /// A file with the key's passphrase, at least 12 bytes; by default it is read from standard
+    /// input or prompted for
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
 }
 
-/// A root key out of the safe.
+/// The arguments for reading an existing root key: its file and its passphrase.
 #[derive(Debug, clap::Args)]
 pub struct HeldRootKey {
     /// The root key, as `saltern-master init` wrote it
     #[arg(long, value_name = "FILE")]
     pub root_key: PathBuf,
-    /// A file with its passphrase; without it, it is read from standard input, or asked for
+    /// A file with the key's passphrase; by default it is read from standard input or prompted for
     #[arg(long, value_name = "FILE")]
     pub passphrase_file: Option<PathBuf>,
 }
 
-/// The root key was lost: a majority of the masters has it written anew.
+/// The commands for recreating a lost root key from a majority of the masters.
 #[derive(Debug, clap::Subcommand)]
 pub enum RootKeyCommand {
-    /// Print this master's part of the root key: a line to carry to `root-key write`
+    /// Print this master's part of the root key, as one line for `root-key write`
     #[command(after_help = "The parts of a majority of the masters give control of the cluster: \
                             carry them as you would the root key.\n\
                             Parts fit together as long as no master comes or goes meanwhile.")]
     Part,
-    /// Write the root key anew, out of the parts of a majority of the masters on standard input
+    /// Recreate the root key from the parts of a majority of the masters, read from standard input
     #[command(after_help = "Example:\n  (ssh m1 saltern-master root-key part; \
                             ssh m2 saltern-master root-key part) \\\n    | \
                             saltern-master root-key write --root-key /media/safe/saltern.root \
@@ -66,8 +66,11 @@ pub enum RootKeyCommand {
 }
 
 impl NewRootKey {
-    /// Draws the root key of a new cluster and writes it there, before anything of the data
-    /// directory is written.
+    /// Generates the root key of a new cluster and writes it to its file. This happens before
+    /// anything is written to the data directory.
+    ///
+    /// Fails if the file is inside the data directory or cannot be created, if no valid passphrase
+    /// is given, or if the data directory is already in use.
     pub fn create(&self, config: &Config) -> Result<RootKey, MasterCliError> {
         self.require_elsewhere(&config.data_dir)?;
         let passphrase = passphrase(self.passphrase_file.as_deref(), Asked::New)?;
@@ -78,15 +81,15 @@ impl NewRootKey {
         Ok(root_key)
     }
 
-    /// Removes the root key of a cluster that never came to be.
+    /// Deletes the root key's file if `init` did not get as far as creating the cluster.
     pub fn discard_unless_bootstrapped(&self, config: &Config) {
         if !config.data_dir.join(MASTER_FILE).exists() {
-            // The first error is the one to report.
+            // Ignore a failure here, so that the error of `init` is the one reported.
             let _ = std::fs::remove_file(&self.root_key);
         }
     }
 
-    /// What the operator is to do with the file.
+    /// Returns the message that tells the operator how to store the root key.
     pub fn advice(&self) -> String {
         format!(
             "The root key is in {}. Keep it and its passphrase in a safe, on no master: \
@@ -95,9 +98,10 @@ impl NewRootKey {
         )
     }
 
-    /// The safe is not the directory whose loss it is there for.
+    /// Fails if the root key's file is inside `data_dir`. The key must survive the loss of that
+    /// directory, and must not be exposed with it.
     fn require_elsewhere(&self, data_dir: &Path) -> Result<(), MasterCliError> {
-        let dir = |path: &Path| {
+        let resolve = |path: &Path| {
             let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
             path.canonicalize().unwrap_or(path)
         };
@@ -107,7 +111,7 @@ impl NewRootKey {
             .filter(|parent| !parent.as_os_str().is_empty())
             .unwrap_or(Path::new("."));
 
-        if dir(parent).starts_with(dir(data_dir)) {
+        if resolve(parent).starts_with(resolve(data_dir)) {
             let file = self.root_key.display();
             let cause = format!(
                 "{file} is in the data directory of this master: \
@@ -119,16 +123,18 @@ impl NewRootKey {
         Ok(())
     }
 
-    /// Writes the file, durably. An error leaves nothing.
+    /// Encrypts `root_key` with `passphrase`, writes it to a new file and syncs it to disk. A
+    /// failed write leaves no file behind.
     fn write(&self, root_key: &RootKey, passphrase: &str) -> Result<(), String> {
         let text = root_key.seal(passphrase, &SystemEntropy).map_err(|error| error.to_string())?;
         let opened =
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(&self.root_key);
-        let mut file = opened.map_err(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => {
+        let mut file = opened.map_err(|error| {
+            if error.kind() == io::ErrorKind::AlreadyExists {
                 "it exists, and may be the root key of another cluster: choose another name".into()
+            } else {
+                error.to_string()
             }
-            _ => error.to_string(),
         })?;
 
         let parent = self
@@ -145,7 +151,10 @@ impl NewRootKey {
 }
 
 impl HeldRootKey {
-    /// Opens it.
+    /// Reads the root key's file and decrypts it with its passphrase.
+    ///
+    /// Fails if the file cannot be read or is not a root key, or if the passphrase is missing or
+    /// wrong.
     pub fn open(&self) -> Result<RootKey, MasterCliError> {
         let refuse = |cause: String| {
             MasterCliError::RootKey(format!(
@@ -164,7 +173,10 @@ impl HeldRootKey {
     }
 }
 
-/// Carries out a verb. Gives what the operator reads.
+/// Runs `root-key part` or `root-key write`, and returns the text to print.
+///
+/// Fails if this master's credentials cannot be read or hold no part of the key. `write` fails if
+/// the given parts do not form the root key or the file cannot be written.
 pub fn run(config: &Config, command: &RootKeyCommand) -> Result<String, MasterCliError> {
     let credentials = Credentials::load(&SystemDisk, &config.data_dir)?;
     match command {
@@ -180,6 +192,8 @@ pub fn run(config: &Config, command: &RootKeyCommand) -> Result<String, MasterCl
         RootKeyCommand::Write(new) => {
             new.require_elsewhere(&config.data_dir)?;
             let passphrase = passphrase(new.passphrase_file.as_deref(), Asked::Beside)?;
+
+            // Read the masters' parts from standard input.
             let mut text = Zeroizing::new(String::new());
             io::stdin()
                 .lock()
@@ -187,6 +201,8 @@ pub fn run(config: &Config, command: &RootKeyCommand) -> Result<String, MasterCl
                 .read_to_string(&mut text)
                 .map_err(|error| MasterCliError::RootKey(error.to_string()))?;
 
+            // Too few or mismatched parts combine into a wrong key, so check it against the
+            // cluster's CA.
             let key = combine(&text).map_err(MasterCliError::RootKey)?;
             if key.public_key() != credentials.ca {
                 let cause = "these parts do not make up the root key: \
@@ -204,20 +220,28 @@ pub fn run(config: &Config, command: &RootKeyCommand) -> Result<String, MasterCl
     }
 }
 
+/// Parses the lines that `root-key part` has printed on several masters, and combines them into a
+/// key. Repeated parts of one master are ignored.
+///
+/// Fails if a line is malformed or there is none. The caller must verify the resulting key.
 fn combine(text: &str) -> Result<Share, String> {
     let mut parts: Vec<(MasterId, Share)> = Vec::new();
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
-        let read = || {
-            let mut words = line.split_whitespace();
-            (words.next()? == PART).then_some(())?;
-            let _number = words.next()?.parse::<u64>().ok()?;
-            let master = words.next()?.parse::<u64>().ok()?;
+        // A line has the prefix, the number of the set of parts, the master's id and the part in
+        // hex.
+        let parse_line = || {
+            let mut fields = line.split_whitespace();
+            if fields.next()? != PART {
+                return None;
+            }
+            let _number = fields.next()?.parse::<u64>().ok()?;
+            let master = fields.next()?.parse::<u64>().ok()?;
             let mut bytes = Zeroizing::new([0; 32]);
-            hex::decode_to_slice(words.next()?, bytes.as_mut_slice()).ok()?;
+            hex::decode_to_slice(fields.next()?, bytes.as_mut_slice()).ok()?;
             Some((MasterId(master), Share::from_bytes(&bytes).ok()?))
         };
 
-        let part = read()
+        let part = parse_line()
             .ok_or("a line on standard input was not printed by `saltern-master root-key part`")?;
         if parts.iter().all(|(master, _)| *master != part.0) {
             parts.push(part);
@@ -233,20 +257,21 @@ fn combine(text: &str) -> Result<Share, String> {
     Ok(Share::combine(&parts))
 }
 
-/// For what a passphrase is.
+/// The purpose of a passphrase, which determines how it is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Asked {
-    /// Something new: a person gives it twice.
+    /// A new passphrase. At a terminal, it must be typed twice.
     New,
-    /// Something new, while standard input brings something else.
+    /// A new passphrase while standard input carries other data. It must come from a file or the
+    /// terminal.
     Beside,
-    /// Something that has one.
+    /// The passphrase of an existing root key.
     Held,
 }
 
-/// The passphrase: from a file, from standard input if that is no terminal, or from the person at
-/// the terminal.
-fn passphrase(file: Option<&Path>, asked: Asked) -> Result<Zeroizing<String>, MasterCliError> {
+/// Reads a passphrase from `file` if that is given. Otherwise reads it from standard input if that
+/// is not a terminal and is not needed for other data, or else prompts at the terminal.
+fn passphrase(file: Option<&Path>, purpose: Asked) -> Result<Zeroizing<String>, MasterCliError> {
     let trimmed = |text: &str| Zeroizing::new(text.trim_end_matches(['\n', '\r']).to_owned());
     if let Some(path) = file {
         let refuse =
@@ -258,26 +283,30 @@ fn passphrase(file: Option<&Path>, asked: Asked) -> Result<Zeroizing<String>, Ma
         return Ok(trimmed(&text));
     }
 
-    let missing = |error: io::Error| {
+    let read_error = |error: io::Error| {
         MasterCliError::Passphrase(format!(
             "no passphrase: {error}; give one with --passphrase-file"
         ))
     };
-    if asked != Asked::Beside && !io::stdin().is_terminal() {
+
+    if purpose != Asked::Beside && !io::stdin().is_terminal() {
         let mut line = Zeroizing::new(String::new());
-        io::stdin().lock().take(TEXT_BYTES_MAX).read_line(&mut line).map_err(missing)?;
+        io::stdin().lock().take(TEXT_BYTES_MAX).read_line(&mut line).map_err(read_error)?;
         return Ok(trimmed(&line));
     }
-    if asked == Asked::Held {
-        return ask_secret("Passphrase of the root key: ").map_err(missing);
+
+    // Prompt once for an existing passphrase, and twice for a new one.
+    if purpose == Asked::Held {
+        return ask_secret("Passphrase of the root key: ").map_err(read_error);
     }
 
-    let given = ask_secret("Passphrase for the root key (12 bytes or more): ").map_err(missing)?;
-    if *ask_secret("The same again: ").map_err(missing)? != *given {
+    let entered =
+        ask_secret("Passphrase for the root key (12 bytes or more): ").map_err(read_error)?;
+    if *ask_secret("The same again: ").map_err(read_error)? != *entered {
         return Err(MasterCliError::Passphrase(
             "the two passphrases differ: nothing was written".into(),
         ));
     }
 
-    Ok(given)
+    Ok(entered)
 }

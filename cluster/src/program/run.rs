@@ -31,40 +31,47 @@ use saltern_wire::master::Endpoints;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
-/// A panic anywhere but in a pillar ends the process, after its message. A master that lost a task
-/// or a thread would go on and do half of its work, a writer of the log perhaps; peers and the
-/// supervisor know how to handle a dead one.
+/// Installs a panic hook that aborts the process after printing the panic's message. Threads that
+/// render pillar are exempt.
+///
+/// A master that lost a task or a thread, such as the log writer, would continue half working. Its
+/// peers and its supervisor cope much better with a dead master.
 fn end_on_panic() {
-    let say = std::panic::take_hook();
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        say(panic);
+        default_hook(panic);
         if std::thread::current().name() != Some(saltern_pillar::RENDER_THREAD) {
             std::process::abort();
         }
     }));
 }
 
-/// Runs a master until it is asked to stop or cannot go on. `remedy` is what brings it back if its
-/// data cannot be trusted; `beside` begins once it runs.
+/// Starts a master and serves until it is told to stop or hits a fatal error. Calls `on_started`
+/// once the master is serving.
+///
+/// Fails if the master cannot start, is quarantined or removed, or stops because of an error.
+/// `remedy` is the command that such an error suggests if the master's data is corrupt.
 pub async fn run(
     config: Config,
     remedy: &str,
-    beside: impl FnOnce(&Node),
+    on_started: impl FnOnce(&Node),
 ) -> Result<(), MasterCliError> {
     logging::start(&config);
     end_on_panic();
     saltern_pubsub::signals::log_user_signals().map_err(MasterCliError::Signals)?;
 
+    // A master that an earlier run has quarantined must not start.
     let credentials = Arc::new(Credentials::load(&SystemDisk, &config.data_dir)?);
-    let doubted = Quarantine::read(&SystemDisk, &config.data_dir);
+    let quarantine_marker = Quarantine::read(&SystemDisk, &config.data_dir);
     let path = || config.data_dir.join(QUARANTINE_FILE).display().to_string();
     if let Some(quarantine) =
-        doubted.map_err(|source| MasterCliError::File { path: path(), source })?
+        quarantine_marker.map_err(|source| MasterCliError::File { path: path(), source })?
     {
         let cause = format!("{} (since {})", quarantine.cause, quarantine.since);
         return Err(take_no_part(&config, &credentials, &cause, remedy).await);
     }
 
+    // Check the configuration and the machine before opening anything.
     enrolled::require_same_settings(&config, &credentials, remedy)?;
     if full_disk::was_met() {
         full_disk::wait_for_room(&config, &credentials).await;
@@ -72,8 +79,8 @@ pub async fn run(
 
     let limits = connection_limits(&config)?;
 
-    // Everything that follows writes; what the stores would say of a disk that takes nothing is
-    // harder to read.
+    // The following steps write to the disk. Check it first, because this error is clearer than the
+    // one that the stores would give.
     require_writable(&config.data_dir)?;
     let bootstrap = bootstrap::pending(&SystemDisk, &config.data_dir)?;
     let mesh = Mesh::new(Arc::new(
@@ -82,6 +89,8 @@ pub async fn run(
             .with_congestion(config.tcp_congestion.clone()),
     ));
 
+    // Check with the other masters that this master has not been removed, and that its data
+    // directory has not lost data.
     if let Some(master_list) = removed::look(&credentials, &mesh).await {
         return Err(MasterCliError::Removed(removed_words(
             &credentials,
@@ -96,29 +105,36 @@ pub async fn run(
         return Err(quarantine(&config, &credentials, &cause, remedy).await);
     }
 
+    // Build the runtimes and the real dependencies of the node.
     let isolation = Isolation::start()
         .map_err(|error| MasterCliError::Core(format!("it cannot start its threads: {error}")))?;
     let drill = Drill::new(Arc::new(SystemClock::new()));
-    let (edges, proxy) = edges(&config, &credentials, limits, &isolation, &drill)?;
+    let (dependencies, proxy) = edges(&config, &credentials, limits, &isolation, &drill)?;
 
-    // The API's addresses are taken first: a second master with the same configuration ends here,
-    // before it touches a log.
+    // Bind the API's port first, so that a second master with the same configuration fails here,
+    // before it touches the log.
     let tcp = saltern_api::http::bind_tcp(config.bind(config.api_port))?;
 
-    let node =
-        match Node::start(node_config(&config, &drill), edges, Arc::clone(&credentials), bootstrap)
-            .await
-        {
-            Ok(node) => node,
-            Err(error) => {
-                let Some(cause) = error.corruption() else {
-                    require_writable(&config.data_dir)?;
-                    return Err(error.into());
-                };
-                return Err(quarantine(&config, &credentials, &cause, remedy).await);
-            }
-        };
+    // Open the stores and start Raft. Corrupt data puts this master into quarantine.
+    let node = match Node::start(
+        node_config(&config, &drill),
+        dependencies,
+        Arc::clone(&credentials),
+        bootstrap,
+    )
+    .await
+    {
+        Ok(node) => node,
+        Err(error) => {
+            let Some(cause) = error.corruption() else {
+                require_writable(&config.data_dir)?;
+                return Err(error.into());
+            };
+            return Err(quarantine(&config, &credentials, &cause, remedy).await);
+        }
+    };
 
+    // Start the services around the node: backups, audit copies, file sources and the API.
     bootstrap::settle(&SystemDisk, &config.data_dir)?;
     let unix = saltern_api::http::bind_unix(&config.socket).await?;
     let token = bootstrap::api_token(&SystemDisk, &config.api_token_file);
@@ -139,22 +155,33 @@ pub async fn run(
     }
 
     let api = Api::new(&node, token, Some(proxy), schedule, follow_sources(&config, &node));
-    let page = page::certificate(&SystemDisk, &config.data_dir, &page_hosts(&config))?;
-    saltern_api::server::serve(&api, unix, tcp, config.tcp_congestion.clone(), page, &node)?;
-    beside(&node);
+    let web_certificate = page::certificate(&SystemDisk, &config.data_dir, &page_hosts(&config))?;
+    saltern_api::server::serve(
+        &api,
+        unix,
+        tcp,
+        config.tcp_congestion.clone(),
+        web_certificate,
+        &node,
+    )?;
+    on_started(&node);
     let mut stop_signals = StopSignals::listen().map_err(MasterCliError::Signals)?;
 
     // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
 
+    // Serve until the node fails or is told to stop. The last two branches are background tasks
+    // that never finish.
     let failure = tokio::select! {
         failure = node.failed() => Some(failure),
         () = stop_signals.next() => None,
         profile = duty::turn_to_start(&node.consensus) => {
-            tracing::info!(%profile, "the cluster has another profile: this process starts anew to run with it");
-            // The API holds the tables and keeps them from being closed, and what is not closed is
-            // not written: the next process would find the former profile, and start anew without
-            // end.
+            tracing::info!(
+                %profile,
+                "the cluster has another profile: this process starts anew to run with it"
+            );
+            // The API holds a handle to the tables, which are flushed only when they are closed.
+            // Without the flush, the next process would read the old profile and restart forever.
             drop(api);
             stop(node).await;
             return Err(start_anew());
@@ -164,6 +191,7 @@ pub async fn run(
         never = capacity::follow(&node.consensus, config.minions_max) => match never {},
     };
 
+    // After a write to a full disk, restart in place. This returns only if the restart fails.
     drop(api);
     if let Some(NodeError::Disk(cause) | NodeError::Core(cause)) = &failure
         && StoreError::says_full(cause)
@@ -173,32 +201,34 @@ pub async fn run(
         tracing::error!(%error, "this master cannot start anew");
     }
 
+    // Leave the cluster in an orderly way, unless the node has failed.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
     if failure.is_none() {
         tokio::select! {
             () = node.leave() => {}
-            // A second signal cuts the orderly leave short.
+            // A second signal skips the orderly leave.
             () = stop_signals.next() => {}
         }
     }
 
     stop(node).await;
 
-    // The socket is this master's own; the next start would replace it anyway.
+    // Ignore a failure to remove the socket, because the next start replaces it anyway.
     let _ = std::fs::remove_file(&config.socket);
 
+    // Turn the reason for stopping into the result of the command.
     match failure {
         None if drill.is_to_start_anew() => Err(start_anew()),
         None => Ok(()),
         Some(NodeError::Core(cause)) => {
-            // The core says that storage failed; the disk says why.
+            // Raft only reports that storage failed. Probing the disk may reveal why.
             require_writable(&config.data_dir)?;
             Err(MasterCliError::Core(format!("this master cannot go on: {cause}")))
         }
         Some(NodeError::Newer(cause)) => Err(MasterCliError::Newer(cause)),
         Some(NodeError::Disk(cause)) => {
-            // What the store says of the write is exact, what the disk says now is easier to act
-            // on.
+            // The store's error is more exact, but the result of probing the disk is easier to act
+            // on, so prefer it.
             require_writable(&config.data_dir)?;
             Err(MasterCliError::Write { dir: config.data_dir.display().to_string(), cause })
         }
@@ -209,12 +239,13 @@ pub async fn run(
     }
 }
 
+/// Stops the node, and suppresses the errors that the Raft library logs during a shutdown.
 async fn stop(node: Node) {
     logging::silence_raft();
     node.stop().await;
 }
 
-/// Starts to follow the configured directories and remotes.
+/// Starts the tasks that publish files from the configured directories and git remotes.
 fn follow_sources(config: &Config, node: &Node) -> Arc<Followers> {
     let sources = Sources::new(
         node.files.clone(),
@@ -223,6 +254,7 @@ fn follow_sources(config: &Config, node: &Node) -> Arc<Followers> {
         &config.data_dir,
     );
 
+    // These paths hold secrets and must never be published.
     let mut private =
         vec![config.data_dir.clone(), config.api_token_file.clone(), "/etc/saltern".into()];
     private.push(config.pillar.gpg_keydir.clone());
@@ -230,7 +262,8 @@ fn follow_sources(config: &Config, node: &Node) -> Arc<Followers> {
     Followers::start(sources, &node.credentials, &private, node.tasks(), node.stopping())
 }
 
-/// What a browser may call this master by, on its own machine and from others.
+/// Returns the host names and addresses for the web UI's certificate, under which a local or remote
+/// browser may reach this master.
 fn page_hosts(config: &Config) -> Vec<String> {
     let mut hosts = vec![
         config.advertise.clone(),
@@ -243,9 +276,10 @@ fn page_hosts(config: &Config) -> Vec<String> {
     hosts
 }
 
-/// Puts a new process in the place of this one: the same program, arguments, environment and
-/// process id, so that the supervisor notices nothing. Everything that was open is closed by it.
-/// Returns only if that fails.
+/// Restarts the master in place with `exec`, which closes everything that is open. The program,
+/// arguments, environment and process id stay the same, so the supervisor does not notice.
+///
+/// Returns only if the restart fails.
 fn start_anew() -> MasterCliError {
     let error = down::exec_again(None);
     MasterCliError::Core(format!(
@@ -253,7 +287,8 @@ fn start_anew() -> MasterCliError {
     ))
 }
 
-/// Notes durably that this master's data cannot be trusted, once nothing of it runs any more.
+/// Writes a durable marker that this master's data is corrupt, announces the quarantine, and
+/// returns the error to exit with. The node must already be stopped.
 async fn quarantine(
     config: &Config,
     credentials: &Credentials,
@@ -268,24 +303,32 @@ async fn quarantine(
     };
 
     if let Err(error) = quarantine.write(&SystemDisk, &config.data_dir) {
-        // It ends all the same. The next start meets the same bytes.
+        // The master exits anyway, and its next start will find the same corruption.
         tracing::error!(%error, "the quarantine cannot be written down");
     }
     take_no_part(config, credentials, &quarantine.cause, remedy).await
 }
 
-/// Tells the log, systemd and the other masters, and gives what this process ends with.
+/// Reports this master's quarantine to the log, systemd and the other masters. Returns the error to
+/// exit with.
 async fn take_no_part(
     config: &Config,
     credentials: &Credentials,
     cause: &str,
     remedy: &str,
 ) -> MasterCliError {
-    tracing::error!(master = %credentials.master, cause, remedy, "this master is quarantined and takes no part");
+    tracing::error!(
+        master = %credentials.master,
+        cause,
+        remedy,
+        "this master is quarantined and takes no part"
+    );
     let status = format!("quarantined: {cause}; run `{remedy}`");
 
     // Outside systemd this does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Status(&status)]);
+
+    // Notify the other masters. A failure is only logged.
     match (TlsMesh::of(credentials), credentials.master_list.verify(&credentials.ca)) {
         (Ok(transport), Ok(master_list)) => {
             let mesh = Mesh::new(Arc::new(
@@ -304,22 +347,24 @@ async fn take_no_part(
     MasterCliError::Quarantined { cause: cause.into(), remedy: remedy.into() }
 }
 
-/// What the ZMTP proxies let through: what the operator asked for, if the system gives it, or as
-/// much as it gives.
+/// Returns the limits for minion connections: those for `minions_max` if it is set, or else as many
+/// as the system allows.
+///
+/// Fails if the system's limits are too low for `minions_max`.
 fn connection_limits(config: &Config) -> Result<ConnectionLimits, MasterCliError> {
-    let room = Room::read();
+    let system_limits = Room::read();
     let mut limits = ConnectionLimits::default();
     if let Some(minions) = config.minions_max {
-        Needs::of(minions).check(&room)?;
+        Needs::of(minions).check(&system_limits)?;
         limits = ConnectionLimits::for_minions(minions);
     }
-    if let Some(wanted) = config.connections_per_address_max {
-        limits.connections_per_address_max = cast::saturating::<usize>(wanted);
+    if let Some(configured) = config.connections_per_address_max {
+        limits.connections_per_address_max = cast::saturating::<usize>(configured);
     }
 
     limits.congestion = config.tcp_congestion.clone();
     let connections = limits.connections_max;
-    let descriptors = room.descriptors;
+    let descriptors = system_limits.descriptors;
     tracing::info!(
         connections,
         descriptors,
@@ -328,6 +373,9 @@ fn connection_limits(config: &Config) -> Result<ConnectionLimits, MasterCliError
     Ok(limits)
 }
 
+/// Builds the node's real dependencies: ZeroMQ, the TLS links to other masters, the clock, the disk
+/// and the storage engine. Also returns the counters of the ZMTP proxy, which limits minion
+/// connections, for the API.
 fn edges(
     config: &Config,
     credentials: &Arc<Credentials>,
@@ -346,10 +394,11 @@ fn edges(
     let proxy = ZmtpProxy { counters: transport.counters(), violations: transport.violations() };
     let entropy = Arc::new(SystemEntropy);
 
+    // Wrap the transports and the clock, so that a drill can inject faults into them.
     let transport = Arc::new(GuardedTransport::new(Arc::new(transport), drill.clone()));
     let clock = Arc::new(GuardedClock::new(drill.clock(), drill.clone()));
     let io = Io { transport, clock, entropy, disk: Arc::new(SystemDisk) };
-    let edges = Edges {
+    let dependencies = Edges {
         repositories: saltern_fileserver::Repositories::on_disk(&config.data_dir),
         io,
         mesh: Arc::new(GuardedMesh::new(Arc::new(mesh), drill.clone())),
@@ -361,14 +410,15 @@ fn edges(
         connections_max,
     };
 
-    Ok((edges, proxy))
+    Ok((dependencies, proxy))
 }
 
+/// Converts the master's configuration into the settings of its node.
 fn node_config(config: &Config, drill: &Drill) -> NodeConfig {
     let bind = |port| bind_address(config.interface, port);
     let mut pillar = config.pillar.clone();
 
-    // This very program, even after an upgrade replaced its file.
+    // Template workers run this same executable, even after an upgrade has replaced its file.
     pillar.worker.program = Some("/proc/self/exe".into());
 
     NodeConfig {

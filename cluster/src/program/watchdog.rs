@@ -1,13 +1,15 @@
-//! What systemd hears while a master runs: a line about how it is, and that it is alive.
+//! Sends systemd the watchdog notifications and the status line of a running master.
 //!
 //! ```text
-//!   asked in turn: the Raft core ─▶ the sessions' runtime ─▶ this loop ──▶ WATCHDOG=1, STATUS=…
+//!   probe the Raft core ─▶ probe the sessions' runtime ─▶ send WATCHDOG=1, STATUS=…
 //! ```
 //!
-//! **Invariants.** The sign of life comes from what could hang: it goes out only after the loop
-//! that owns the group has answered a question and the threads of the sessions have run something.
-//! A timer beside them would go on ticking in a master that does nothing any more. A master without
-//! a quorum, or with a full disk, is alive: restarting it would make things worse.
+//! **Invariants.** A notification proves that the parts that could hang are working. The master
+//! sends one only after the Raft core has answered a probe, and the runtime of the minions'
+//! sessions has run a task. An independent timer would keep firing in a master that is stuck.
+//!
+//! A master without a quorum, or with a full disk, counts as alive, because a restart would make
+//! things worse.
 
 use saltern_api::routes::Api;
 use saltern_wire::LogicalTime;
@@ -16,54 +18,67 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// How often the line is renewed where systemd's watchdog is off.
+/// The longest interval between updates of the status line. A short watchdog timeout in systemd
+/// makes the updates more frequent.
 const STATUS_EVERY: Duration = Duration::from_secs(10);
 
-/// Tells systemd for as long as this master runs; waits for ever outside systemd.
+/// Periodically sends systemd a watchdog notification and a status line, as long as this master is
+/// responsive.
+///
+/// `sessions` is the runtime that serves the minions' sessions. This function never returns, and
+/// does nothing if systemd did not start the process.
 pub(super) async fn feed(api: &Api, sessions: Option<Handle>) -> Infallible {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return std::future::pending().await;
     }
 
-    let watched = sd_notify::watchdog_enabled();
+    let watchdog_timeout = sd_notify::watchdog_enabled();
 
-    // Twice as often as it has to be: one late answer is not yet the end.
-    let every = watched.map_or(STATUS_EVERY, |within| (within / 2).min(STATUS_EVERY));
-    let mut mute = None;
+    // Notify twice per watchdog timeout, so that one late probe does not get the master killed.
+    let interval = watchdog_timeout.map_or(STATUS_EVERY, |timeout| (timeout / 2).min(STATUS_EVERY));
+    let mut unresponsive_since = None;
     loop {
-        match tokio::time::timeout(every, alive(api, sessions.as_ref())).await {
+        match tokio::time::timeout(interval, alive(api, sessions.as_ref())).await {
             Ok(Ok(())) => {
                 let status = status(api);
-                // Systemd that hears nothing ends this process: there is nothing better to do about
-                // it here.
+                // A failure is ignored. If notifications keep failing, systemd stops this process,
+                // and nothing better can be done here.
                 let _ = sd_notify::notify(&[NotifyState::Watchdog, NotifyState::Status(&status)]);
-                mute = None;
-                tokio::time::sleep(every).await;
+                unresponsive_since = None;
+                tokio::time::sleep(interval).await;
             }
             Ok(Err(cause)) => {
-                // `run` ends this process in a moment.
+                // A probed task has exited, so the master's `run` function is about to exit too.
                 tracing::debug!(cause, "no sign of life");
-                tokio::time::sleep(every).await;
+                tokio::time::sleep(interval).await;
             }
             Err(_) => {
-                let since: LogicalTime = *mute.get_or_insert_with(|| api.consensus.tables().time());
-                tracing::warn!(%since, within_ms = every.as_millis(), "a loop of this master does not answer: systemd is not told that it is alive");
+                let since: LogicalTime =
+                    *unresponsive_since.get_or_insert_with(|| api.consensus.tables().time());
+                tracing::warn!(
+                    %since,
+                    within_ms = interval.as_millis(),
+                    "a loop of this master does not answer: systemd is not told that it is alive"
+                );
             }
         }
     }
 }
 
-/// Asks the loops that would hang.
+/// Waits until the Raft core and the runtime of the minions' sessions have both responded.
+///
+/// Fails if either has shut down. Does not return while either hangs.
 async fn alive(api: &Api, sessions: Option<&Handle>) -> Result<(), String> {
     api.consensus.group().pulse().await.map_err(|error| error.to_string())?;
     if let Some(sessions) = sessions {
-        // A moment's work, which that runtime does or does not.
+        // An empty task completes only if that runtime still schedules tasks.
         sessions.spawn(async {}).await.map_err(|error| error.to_string())?;
     }
     Ok(())
 }
 
-/// One line for `systemctl status`.
+/// Returns the line that `systemctl status` shows: this master's Raft role, its number of attached
+/// minions, and the log index that it has applied.
 fn status(api: &Api) -> String {
     let quorum = api.consensus.quorum();
     let role = match quorum.leader {

@@ -95,7 +95,7 @@ fn id(keys: &MasterKeys, hostname: &str) -> Result<String, ConfigError> {
     }
 }
 
-/// Returns the host that minions and other masters are told.
+/// Returns the host that this master advertises to minions and other masters.
 fn advertised_host(
     keys: &MasterKeys,
     interface: IpAddr,
@@ -168,7 +168,9 @@ fn ports(keys: &MasterKeys) -> Result<Ports, ConfigError> {
     Ok(ports)
 }
 
-/// Returns the Raft timing of the profile, with the keys that override it.
+/// Returns the Raft timing of the configured profile, with any overrides from the timing keys.
+///
+/// Fails if the values are inconsistent, or if the overrides are equal to a profile.
 fn timing(keys: &MasterKeys) -> Result<Timing, ConfigError> {
     let profile = keys.profile.unwrap_or_default().fixed().unwrap_or_default();
     let defaults = profile.timing();

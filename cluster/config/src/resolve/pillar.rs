@@ -1,13 +1,14 @@
-//! The keys that concern the pillar.
+//! Builds the pillar settings from the configuration keys.
 
 use crate::keys::MasterKeys;
 use crate::pillar::{BridgeConfig, PillarConfig, WorkerConfig};
 use serde_json::json;
 
-/// Not below `/etc`: gpg writes locks and sockets beside its keys.
+/// The default of `gpg_keydir`. It is not under `/etc`, because gpg writes locks and sockets next
+/// to its keys.
 const GPG_KEYDIR: &str = "/var/lib/saltern/gpgkeys";
 
-/// With less memory than this a worker may not start.
+/// The lowest memory limit for a template worker, in MiB. With less, a worker may fail to start.
 const MEMORY_MIB_MIN: u64 = 128;
 
 /// Builds the configuration of pillar rendering.
@@ -22,7 +23,8 @@ pub(super) fn resolve(keys: &MasterKeys) -> PillarConfig {
         ("nodegroups", json!(keys.nodegroups)),
     ];
 
-    // A default that is written out makes no other configuration.
+    // Drop options that have their default value, so that spelling out a default does not change
+    // the digest of the settings.
     let defaults = [json!(null), json!(false), json!({}), json!("smart"), json!("jinja|yaml")];
     let options = options.into_iter().filter(|(_, value)| !defaults.contains(value));
     PillarConfig {
@@ -42,15 +44,15 @@ pub(super) fn resolve(keys: &MasterKeys) -> PillarConfig {
 }
 
 fn worker(keys: &MasterKeys) -> WorkerConfig {
-    let usual = WorkerConfig::default();
+    let defaults = WorkerConfig::default();
     WorkerConfig {
         memory_mib: keys
             .pillar_memory_mib
-            .map_or(usual.memory_mib, |mib| u64::from(mib.get()).max(MEMORY_MIB_MIN)),
+            .map_or(defaults.memory_mib, |mib| u64::from(mib.get()).max(MEMORY_MIB_MIN)),
         timeout_seconds: keys
             .pillar_timeout_seconds
-            .map_or(usual.timeout_seconds, |seconds| seconds.get().into()),
-        ..usual
+            .map_or(defaults.timeout_seconds, |seconds| seconds.get().into()),
+        ..defaults
     }
 }
 

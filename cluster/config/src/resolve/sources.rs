@@ -1,4 +1,4 @@
-//! The keys that name directories and remotes of files and pillar.
+//! Builds the settings for watched directories and git remotes from the configuration keys.
 
 use crate::keys::MasterKeys;
 use crate::sources::{RemoteEntry, RemoteOptions, SourcesConfig};

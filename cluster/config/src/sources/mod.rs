@@ -1,4 +1,5 @@
-//! The directories and remotes that a master follows, under Salt's keys.
+//! The settings for the directories and git remotes from which a master publishes state files and
+//! pillar. They use Salt's key names.
 
 mod remote;
 
@@ -12,50 +13,56 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// `file_roots` or `pillar_roots`: the directories of each environment.
+/// The directories of each environment, as in `file_roots` or `pillar_roots`.
 pub type Roots = BTreeMap<Environment, Vec<PathBuf>>;
 
 /// An item of `fileserver_backend`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Backend {
-    /// `file_roots`.
+    /// The directories in `file_roots`.
     Roots,
-    /// `gitfs_remotes`.
+    /// The repositories in `gitfs_remotes`.
     #[serde(alias = "git")]
     Gitfs,
 }
 
-/// What a master's file says of sources.
+/// The settings for the directories and git remotes from which a master publishes files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SourcesConfig {
-    /// The order of directories and remotes of files; directories first if it is empty.
+    /// The precedence of `file_roots` and `gitfs_remotes`. If it is empty, `file_roots` comes
+    /// first.
     pub fileserver_backend: Vec<Backend>,
-    /// Watched directories of files.
+    /// The watched directories of state files.
     pub file_roots: Roots,
-    /// Watched directories of pillar.
+    /// The watched directories of pillar files.
     pub pillar_roots: Roots,
-    /// Globs of paths in watched directories that are left out.
+    /// Globs of paths in the watched directories that are not published.
     pub file_ignore_glob: Vec<String>,
-    /// Files and directories outside `file_roots` that its links may lead to.
+    /// The files and directories outside `file_roots` that symbolic links in it may point to.
     pub file_link_targets: Vec<PathBuf>,
-    /// The same for `pillar_roots`.
+    /// The files and directories outside `pillar_roots` that symbolic links in it may point to.
     pub pillar_link_targets: Vec<PathBuf>,
-    /// The size from which each of the two repositories takes only small pushes, in bytes.
+    /// The size in bytes above which a repository accepts only small pushes. It applies separately
+    /// to the repositories of state files and of pillar.
     pub repository_bytes_max: u64,
     /// Globs of SLS files whose syntax is not checked.
     pub sls_check_ignore: Vec<String>,
-    /// Remotes of files.
+    /// The git remotes of state files.
     pub gitfs_remotes: Vec<Remote>,
-    /// Remotes of pillar.
+    /// The git remotes of pillar files.
     pub git_pillar: Vec<Remote>,
-    /// How often the leader asks the remotes.
+    /// The interval at which the leader polls the git remotes.
     pub update_interval: Duration,
 }
 
 impl SourcesConfig {
-    /// Refuses keys that contradict each other.
+    /// Validates the settings.
+    ///
+    /// Fails with a message for the operator if a key would have no effect, a path is relative, a
+    /// watched path contains `*`, or the update interval is zero.
     pub fn check(&self) -> Result<(), String> {
+        // A backend that is configured must be listed in `fileserver_backend`, if that is set.
         let backends = [
             (Backend::Roots, "roots", "file_roots", self.file_roots.is_empty()),
             (Backend::Gitfs, "gitfs", "gitfs_remotes", self.gitfs_remotes.is_empty()),
@@ -79,6 +86,7 @@ impl SourcesConfig {
             ));
         }
 
+        // Link targets must be absolute, and need a watched directory to have any effect.
         for tree in TreeKind::ALL {
             let Links { roots, targets, option } = self.links(tree);
             if let Some(target) = targets.iter().find(|target| target.is_relative()) {
@@ -111,7 +119,7 @@ impl SourcesConfig {
         }
     }
 
-    /// Where the links in the watched directories of `tree` may lead.
+    /// Returns the paths that symbolic links in the watched directories of `tree` may point to.
     pub fn links(&self, tree: TreeKind) -> Links {
         let (targets, option) = match tree {
             TreeKind::Files => (&self.file_link_targets, "file_link_targets"),
@@ -132,8 +140,11 @@ impl SourcesConfig {
         }
     }
 
-    /// The place in the overlay of source number `index` of its kind. What people push goes before
-    /// what masters follow.
+    /// Returns the precedence of a source among the sources of an environment. If several have the
+    /// same file, the lowest rank wins.
+    ///
+    /// `index` is the source's position among those of its `kind`. Sources that users push or
+    /// upload rank before those from the configuration.
     pub fn rank(&self, tree: TreeKind, kind: SourceKind, index: usize) -> u32 {
         let remotes_first =
             tree == TreeKind::Files && self.fileserver_backend.first() == Some(&Backend::Gitfs);

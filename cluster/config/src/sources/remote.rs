@@ -1,4 +1,4 @@
-//! One item of `gitfs_remotes` or `git_pillar`.
+//! Parses and validates the entries of `gitfs_remotes` and `git_pillar`.
 
 use saltern_wire::files::{Environment, split_path};
 use saltern_wire::{Map, Value};
@@ -6,74 +6,77 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// An item as Salt writes it: a text, or a text with a list of options.
+/// An entry of `gitfs_remotes` or `git_pillar` in Salt's format: a string, optionally with a list
+/// of options.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Value")]
 pub struct RemoteEntry {
+    /// The string of the entry: `URL` in `gitfs_remotes`, and `BRANCH URL` in `git_pillar`.
     head: String,
     options: RemoteOptions,
 }
 
-/// A remote repository.
+/// A validated git remote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Remote {
-    /// Where it is. It holds no password.
+    /// The URL of the repository. It never contains a password.
     pub url: String,
-    /// How it is reached and served.
+    /// The options for accessing the repository and serving its files.
     pub options: RemoteOptions,
 }
 
-/// The options of a remote.
+/// The options of one git remote.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RemoteOptions {
-    /// What it is called instead of its URL.
+    /// The name that is shown for the remote instead of its URL.
     pub name: Option<String>,
-    /// The branch or tag of the environment `base`; otherwise `master`, or else `main`.
+    /// The branch or tag that serves the environment `base`. The default is `master`, or `main` if
+    /// there is no `master`.
     pub base: Option<String>,
     /// The directory of the repository that is served.
     pub root: Option<String>,
-    /// Where that directory appears.
+    /// The path under `salt://` at which the served directory appears.
     pub mountpoint: Option<String>,
-    /// Environments that have a ref, root or mountpoint of their own.
+    /// The environments that have their own ref, root or mountpoint.
     pub saltenv: BTreeMap<Environment, Location>,
-    /// Serves only `base` and what `saltenv` names.
+    /// Whether the remote serves only `base` and the environments in `saltenv`.
     pub disable_saltenv_mapping: bool,
-    /// Globs of the environments that it may serve.
+    /// Globs of the environments that the remote may serve.
     pub saltenv_whitelist: Option<Vec<String>>,
-    /// Globs of those that it may not.
+    /// Globs of the environments that the remote must not serve.
     pub saltenv_blacklist: Option<Vec<String>>,
-    /// Which refs become environments; branches by default.
+    /// The kinds of refs that become environments. The default is branches only.
     pub ref_types: Option<Vec<RefType>>,
-    /// Of `git_pillar`: the environment of its branch.
+    /// The environment that the branch serves. Valid only in `git_pillar`.
     pub env: Option<Environment>,
     /// The user for HTTPS.
     pub user: Option<String>,
-    /// The secret that holds the password for HTTPS.
+    /// The name of the secret that holds the password for HTTPS.
     pub password_secret: Option<String>,
-    /// Sends the password over plain HTTP too.
+    /// Whether the password may be sent over plain HTTP.
     pub insecure_auth: bool,
-    /// Whether the server's certificate is checked, as it is by default.
+    /// Whether the server's certificate is verified. The default is `true`.
     pub ssl_verify: Option<bool>,
-    /// Certificates to trust instead of the system's.
+    /// A file with the CA certificates to trust instead of the system's.
     pub ca_file: Option<PathBuf>,
-    /// The secret that holds the private key for SSH.
+    /// The name of the secret that holds the private key for SSH.
     pub privkey_secret: Option<String>,
-    /// The server's public keys, as lines of `ssh-keyscan`, beside those in
-    /// /etc/ssh/ssh_known_hosts.
+    /// The server's public keys, in the format of `ssh-keyscan`. They are trusted in addition to
+    /// those in `/etc/ssh/ssh_known_hosts`.
     pub known_hosts: Option<String>,
 }
 
-/// Where the files of one environment stand in a remote.
+/// The location of one environment's files in a git remote.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Location {
     /// The branch or tag.
     #[serde(rename = "ref")]
     pub reference: Option<String>,
-    /// Instead of the remote's.
+    /// The directory to serve, overriding the remote's `root`.
     pub root: Option<String>,
-    /// Instead of the remote's.
+    /// The path under `salt://`, overriding the remote's `mountpoint`.
     pub mountpoint: Option<String>,
 }
 
@@ -81,9 +84,9 @@ pub struct Location {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RefType {
-    /// `refs/heads/`.
+    /// Branches (`refs/heads/`).
     Branch,
-    /// `refs/tags/`.
+    /// Tags (`refs/tags/`).
     Tag,
 }
 
@@ -116,7 +119,8 @@ impl TryFrom<Value> for RemoteEntry {
     }
 }
 
-/// Salt's lists of maps with one key each, as maps.
+/// Recursively converts Salt's lists of single-key maps, such as `[{a: 1}, {b: 2}]`, into plain
+/// maps. Other values are unchanged.
 fn merge_lists(value: &Value) -> Value {
     let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
     if items.is_empty() || !items.iter().all(Value::is_object) {
@@ -127,7 +131,10 @@ fn merge_lists(value: &Value) -> Value {
 }
 
 impl RemoteEntry {
-    /// As an item of `gitfs_remotes`. `defaults` has what the keys `gitfs_base` and so on say.
+    /// Converts an entry of `gitfs_remotes` into a remote. `defaults` holds the global options,
+    /// such as `gitfs_base`, which apply where the entry sets none.
+    ///
+    /// Fails if the entry has the option `env`, or if its URL or options are invalid.
     pub fn for_files(self, defaults: RemoteOptions) -> Result<Remote, String> {
         if self.options.env.is_some() {
             return Err("`env` is an option of git_pillar: in gitfs_remotes, use `saltenv`".into());
@@ -144,24 +151,30 @@ impl RemoteEntry {
         Remote::new(&self.head, options)
     }
 
-    /// As an item of `git_pillar`: `BRANCH URL`, where the branch `__env__` stands for all.
+    /// Converts an entry of `git_pillar`, written as `BRANCH URL`, into a remote. The branch
+    /// `__env__` means all branches.
+    ///
+    /// Fails if the branch is missing or is no valid environment name, or if the URL or options are
+    /// invalid.
     pub fn for_pillar(self) -> Result<Remote, String> {
         let (branch, url) = self
             .head
             .split_once(' ')
             .ok_or("an item of git_pillar has no branch: write BRANCH URL")?;
 
+        // Restrict the remote to the one environment that its branch serves: `env` if that is set,
+        // and otherwise `base` or the name of the branch.
         let mut options = self.options;
         if branch != "__env__" {
-            let is_base = options
-                .base
-                .as_ref()
-                .map_or(matches!(branch, "master" | "main"), |base| base == branch);
-            let named = || {
-                Environment::new(if is_base { "base" } else { branch })
-                    .map_err(|error| error.to_string())
+            let is_base = match &options.base {
+                Some(base) => base == branch,
+                None => matches!(branch, "master" | "main"),
             };
-            let environment = options.env.take().map_or_else(named, Ok)?;
+            let environment = match options.env.take() {
+                Some(environment) => environment,
+                None => Environment::new(if is_base { "base" } else { branch })
+                    .map_err(|error| error.to_string())?,
+            };
             options.saltenv_whitelist = Some(vec![environment.to_string()]);
             options.saltenv.entry(environment).or_default().reference = Some(branch.into());
         }
@@ -171,10 +184,13 @@ impl RemoteEntry {
 }
 
 impl Remote {
+    /// Validates `url` and `options`. Fails if the URL contains credentials or is not a git URL, if
+    /// a password would be sent unencrypted, or if a root or mountpoint is not a valid path.
     fn new(url: &str, options: RemoteOptions) -> Result<Self, String> {
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
 
-        // Forges take a token in the place of the user, too.
+        // Over HTTP, even a bare user name is refused, because git hosting services accept a token
+        // there.
         if let Some((user, host)) =
             rest.split('/').next().and_then(|authority| authority.rsplit_once('@'))
             && (scheme.starts_with("http") || user.contains(':'))
@@ -184,6 +200,7 @@ impl Remote {
             ));
         }
 
+        // Git would read a leading `-` as an option.
         if url.starts_with('-')
             || url.contains(char::is_control)
             || !(url.contains(':') || url.starts_with('/'))
@@ -199,9 +216,9 @@ impl Remote {
             ));
         }
 
-        let own =
+        let environment_paths =
             options.saltenv.values().flat_map(|location| [&location.root, &location.mountpoint]);
-        for path in own.chain([&options.root, &options.mountpoint]).flatten() {
+        for path in environment_paths.chain([&options.root, &options.mountpoint]).flatten() {
             split_path(path).map_err(|error| format!("{url}: {error}"))?;
         }
 
@@ -214,7 +231,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// Reads an item of `gitfs_remotes`.
+    /// Parses and validates an entry of `gitfs_remotes`.
     fn parse(item: Value) -> Result<Remote, String> {
         RemoteEntry::try_from(item)?.for_files(RemoteOptions::default())
     }

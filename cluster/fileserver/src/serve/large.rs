@@ -1,8 +1,9 @@
-//! Large files, laid out as plain files: git cannot read from the middle of an object.
+//! Serves large files by extracting them from git into plain temporary files, because git cannot
+//! read from the middle of an object.
 //!
-//! **Invariants.** A part is served as soon as it is written, so no minion waits for the end of a
-//! gigabyte. The files have no names: the kernel frees their room when they leave the cache, and
-//! after a crash.
+//! A part is served as soon as it has been extracted, so a minion never waits for the end of a
+//! large file. The temporary files have no names. The kernel frees their space when they leave the
+//! cache, and also after a crash.
 
 use crate::handle::Files;
 use saltern_repository::{Recent, RepositoryError};
@@ -18,18 +19,21 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Bytes of all files that are laid out.
+/// The maximum total size of the extracted files, in bytes.
 const BYTES_MAX: u64 = 4 << 30;
 
-/// Files that are laid out: each holds a descriptor.
+/// The maximum number of extracted files. Each one uses a file descriptor.
 const FILES_MAX: u64 = 64;
 
-/// Files that are being written at one time: each takes a process of git, and a core.
+/// The maximum number of files that are extracted at the same time. Each extraction uses a git
+/// process and a CPU core.
 const WRITERS_MAX: usize = 2;
 
-/// How long a file stays: a rollout is over by then, and the disk is the log's.
+/// The time for which an extracted file is retained. A rollout is over by then, and the Raft log
+/// needs the space on the same disk.
 const KEEP: Duration = Duration::from_secs(30 * 60);
 
+/// A cache of large git blobs that have been extracted into temporary files.
 #[derive(Clone)]
 pub(super) struct LargeFiles {
     files: Files,
@@ -40,14 +44,15 @@ pub(super) struct LargeFiles {
     stop: CancellationToken,
 }
 
-/// One file, and how many of its bytes are written.
+/// A temporary file that a blob is extracted into, with the number of bytes written so far.
 #[derive(Clone)]
 struct Plain {
     file: Arc<File>,
     written: watch::Receiver<u64>,
 }
 
-/// Writes a [`Plain`] file for as long as it is cached or read.
+/// The writer of an [`ExtractedFile`]. Writing fails once the file is neither cached nor being
+/// read, or the master stops.
 struct Writer {
     file: Arc<File>,
     written: watch::Sender<u64>,
@@ -66,7 +71,10 @@ impl LargeFiles {
         Self { files, dir: dir.into(), plain, writers, tasks: tasks.clone(), stop: stop.clone() }
     }
 
-    /// Some bytes of the blob `id`, which has `size` in all.
+    /// Returns the bytes in `range` of the blob `id`, whose total size is `size`. Starts extracting
+    /// the blob if it is not cached, and waits until the range has been written.
+    ///
+    /// Fails if the disk is too full or the extraction fails.
     pub(super) async fn read(
         &self,
         id: ObjectId,
@@ -79,6 +87,7 @@ impl LargeFiles {
             .wait_for(|written| *written >= range.end)
             .await
             .map_err(|_| RepositoryError::Missing(id))?;
+
         let mut body = vec![0; (range.end - range.start) as usize];
         self.files
             .with(TreeKind::Files, move |_| {
@@ -87,31 +96,38 @@ impl LargeFiles {
             .await
     }
 
+    /// Starts extracting the blob `id` in a background task, and adds the file to the cache. Fails
+    /// if that would use the disk's reserve.
     fn begin(&self, id: ObjectId, size: u64) -> io::Result<Plain> {
-        // The log is on the same disk.
-        let room = self.files.consensus().space().room();
-        if room.free_bytes.saturating_sub(size) < room.reserve_bytes {
+        // The reserve is for the Raft log, which is on the same disk.
+        let disk = self.files.consensus().space().room();
+        if disk.free_bytes.saturating_sub(size) < disk.reserve_bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
 
         let file = Arc::new(tempfile::tempfile_in(&self.dir)?);
-        let (tell, written) = watch::channel(0);
-        let writer = Writer { file: Arc::clone(&file), written: tell, stop: self.stop.clone() };
-        let plain = self.plain.insert(id, Plain { file, written }, size.max(BYTES_MAX / FILES_MAX));
+        let (progress, written) = watch::channel(0);
+        let writer = Writer { file: Arc::clone(&file), written: progress, stop: self.stop.clone() };
+
+        // Every file has a minimum weight in the cache, which also limits the number of files.
+        let extracted =
+            self.plain.insert(id, Plain { file, written }, size.max(BYTES_MAX / FILES_MAX));
         self.tasks
             .spawn(self.stop.clone().run_until_cancelled_owned(self.clone().lay_out(id, writer)));
-        Ok(plain)
+        Ok(extracted)
     }
 
+    /// Extracts the blob `id` through `writer`, and removes it from the cache after the retention
+    /// time or a failure. Returns early if the file is evicted and has no readers.
     async fn lay_out(self, id: ObjectId, mut writer: Writer) {
         let readers = writer.written.clone();
         let write_and_keep = async {
-            let turn = self.writers.acquire().await;
+            let permit = self.writers.acquire().await;
             let copied = self
                 .files
                 .with(TreeKind::Files, move |repository| repository.copy(id, &mut writer))
                 .await;
-            drop(turn);
+            drop(permit);
 
             match copied {
                 Ok(()) => tokio::time::sleep(KEEP).await,

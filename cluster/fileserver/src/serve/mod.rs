@@ -1,12 +1,13 @@
-//! The state tree as minions read it.
+//! Serves the file tree (`salt://`) to minions.
 //!
 //! ```text
-//!   (revision, path) ─▶ usable, and here? ─▶ id ─┬─ up to 1 MiB ─▶ from memory, read from git once
-//!                                                └─ larger ──────▶ from a plain file, laid out once
+//!   (revision, path) ─▶ usable and held? ─▶ id ─┬─ up to 1 MiB ─▶ cached in memory
+//!                                               └─ larger ──────▶ extracted to a plain file
 //! ```
 //!
-//! **Invariants.** Only what a usable revision of the state tree has at a path is served: no
-//! pillar, no history, nothing by id. Nothing is kept for a minion, and every cache has a bound.
+//! A minion can only read a path in a usable revision of the file tree. It cannot read pillar data,
+//! git history, or an object by its id. Reads leave no state for each minion, and every cache has a
+//! size limit.
 
 mod large;
 mod received;
@@ -25,30 +26,31 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Largest file that is served from memory, in bytes.
+/// The size in bytes up to which a file is served from memory.
 const SMALL_BYTES_MAX: u64 = 1 << 20;
 
-/// Bytes of objects in memory.
+/// The maximum total size of the objects cached in memory, in bytes.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
 
-/// What an object in memory weighs besides its content, in bytes.
+/// The memory that a cached object is assumed to use in addition to its content, in bytes.
 const OBJECT_OVERHEAD_BYTES: u64 = 256;
 
-/// Revisions that stay open. Their parsed directories are in one shared cache.
+/// The maximum number of revisions that stay open. Their parsed directories are in one shared
+/// cache.
 const VIEWS_MAX: u64 = 8;
 
-/// Reads that hold a thread at one time.
+/// The maximum number of minion reads that may occupy a blocking thread at the same time.
 const READERS_MAX: usize = 4;
 
-/// How long a majority may take to confirm which revisions are current.
+/// The longest time to wait for a majority to confirm which revisions are current.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 
-/// Why a minion gets no answer here.
+/// The reason why this master does not serve a minion's file request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unserved {
-    /// No master would answer.
+    /// The request is invalid, and every master would reject it.
     Invalid(String),
-    /// Another master may.
+    /// This master cannot serve the request, but another master may.
     Elsewhere(String),
 }
 
@@ -71,26 +73,29 @@ impl From<RepositoryError> for Unserved {
     }
 }
 
-/// Answers the [`FileCall`]s of this master's minions.
+/// The server that handles the [`FileCall`]s of this master's minions.
 pub struct FileServer {
     files: Files,
+    /// The name of this master.
     name: String,
     objects: Arc<Objects>,
     large: LargeFiles,
     readers: Semaphore,
-    /// The directory of what minions push. One part is written at a time, so that none passes a
-    /// quota beside another.
+    /// The directory for files that minions upload with `cp.push`. The lock allows only one write
+    /// at a time, so that concurrent writes cannot exceed a quota together.
     received: Arc<Mutex<PathBuf>>,
 }
 
-/// What was read from the repository lately.
+/// The caches of what was recently read from the repository.
 struct Objects {
-    /// By revision: the id of its commit's tree, and its directories.
+    /// The open revisions by commit id, each with the id of its root tree and a view of its
+    /// directories.
     views: Recent<(ObjectId, Arc<View>)>,
     trees: Arc<TreeCache>,
     contents: Recent<Content>,
 }
 
+/// A cached git object: its bytes if it is small, or only its id and size if it is a large file.
 #[derive(Clone)]
 enum Content {
     Small(Arc<[u8]>),
@@ -98,7 +103,8 @@ enum Content {
 }
 
 impl FileServer {
-    /// For the master `name`.
+    /// Creates the file server of the master called `name`. Temporary and uploaded files are stored
+    /// in `data_dir`.
     pub fn new(
         files: Files,
         name: &str,
@@ -121,7 +127,11 @@ impl FileServer {
         }
     }
 
-    /// Answers one call of an accepted minion.
+    /// Handles one call of an accepted minion: listing the current revisions, reading files, or
+    /// uploading part of a file.
+    ///
+    /// Fails with `Invalid` if the call is rejected, and with `TryAnotherMaster` if this master has
+    /// no quorum, is missing the revision, or cannot read its repository.
     pub async fn answer(&self, minion: &MinionId, call: FileCall) -> Result<FileAnswer, Unserved> {
         match call {
             FileCall::Revisions => {
@@ -140,6 +150,11 @@ impl FileServer {
         }
     }
 
+    /// Reads the requested objects of a revision, and returns one part for each until the requested
+    /// length is used up.
+    ///
+    /// The offset applies only to the first object. A length of zero returns just the sizes of all
+    /// objects.
     async fn read(&self, read: Read) -> Result<Vec<Part>, Unserved> {
         if !(1..=OBJECTS_PER_READ_MAX).contains(&read.objects.len()) {
             let count = read.objects.len();
@@ -149,13 +164,14 @@ impl FileServer {
         }
 
         self.files.require(TreeKind::Files, read.revision).await?;
-        let mut offset = read.offset;
 
-        let mut room = read.length.min(FETCH_PART_BYTES_MAX) as u64;
+        // Look up as many objects as fit into the response.
+        let mut offset = read.offset;
+        let mut remaining_bytes = read.length.min(FETCH_PART_BYTES_MAX) as u64;
         let contents = {
-            let _turn = self.readers.acquire().await;
+            let _permit = self.readers.acquire().await;
             let objects = Arc::clone(&self.objects);
-            if room == 0 {
+            if remaining_bytes == 0 {
                 return Ok(self
                     .files
                     .with(TreeKind::Files, move |repository| objects.sizes(repository, &read))
@@ -163,26 +179,33 @@ impl FileServer {
             }
 
             self.files
-                .with(TreeKind::Files, move |repository| objects.find(repository, &read, room))
+                .with(TreeKind::Files, move |repository| {
+                    objects.find(repository, &read, remaining_bytes)
+                })
                 .await?
         };
 
+        // Cut each object to the requested range. The offset is reset to zero after the first one.
         let mut parts = Vec::new();
         for content in contents {
             let size = content.size();
             let start = std::mem::take(&mut offset).min(size);
-            let end = size.min(start + room);
+            let end = size.min(start + remaining_bytes);
             let body = match content {
                 Content::Small(bytes) => bytes[start as usize..end as usize].to_vec(),
                 Content::Large { id, size } => self.large.read(id, size, start..end).await?,
             };
-            room -= end - start;
+            remaining_bytes -= end - start;
             parts.push(Part { size, body });
         }
 
         Ok(parts)
     }
 
+    /// Stores one part of a file that `minion` uploads with `cp.push`, and returns how many bytes
+    /// of the file this master now has.
+    ///
+    /// Fails with a message for the minion if uploads are disabled or the part cannot be stored.
     async fn receive(&self, minion: MinionId, push: Push) -> Result<u64, String> {
         let quota = self.files.consensus().tables().settings().file_recv_bytes_max;
         if quota == 0 {
@@ -207,26 +230,28 @@ impl FileServer {
 }
 
 impl Objects {
-    /// The objects of `read`, until they fill `room` bytes.
+    /// Looks up the objects that `read` names, in order, until their total size reaches
+    /// `remaining_bytes`.
     fn find(
         &self,
         repository: &Arc<dyn Repository>,
         read: &Read,
-        mut room: u64,
+        mut remaining_bytes: u64,
     ) -> Result<Vec<Content>, RepositoryError> {
         let mut contents = Vec::new();
         for name in &read.objects {
             let content = self.content(&**repository, self.id(repository, read.revision, name)?)?;
-            room = room.saturating_sub(content.size());
+            remaining_bytes = remaining_bytes.saturating_sub(content.size());
             contents.push(content);
-            if room == 0 {
+            if remaining_bytes == 0 {
                 break;
             }
         }
         Ok(contents)
     }
 
-    /// An empty part of each object of `read`. No content is read, and no large file is laid out.
+    /// Returns a part with the size but no data for each object that `read` names. No content is
+    /// read and no large file is extracted.
     fn sizes(
         &self,
         repository: &Arc<dyn Repository>,
@@ -242,6 +267,8 @@ impl Objects {
             .collect()
     }
 
+    /// Resolves `name` to a git object id within `revision`. Fails with `Refused` if the revision
+    /// has no such object.
     fn id(
         &self,
         repository: &Arc<dyn Repository>,
@@ -261,6 +288,8 @@ impl Objects {
         })
     }
 
+    /// Returns the id of `revision`'s root tree and a view of its directories, from the cache if
+    /// possible.
     fn view(
         &self,
         repository: &Arc<dyn Repository>,
@@ -274,6 +303,8 @@ impl Objects {
         Ok(self.views.insert(revision, (read_commit(&**repository, revision)?.tree, view), 1))
     }
 
+    /// Returns the object `id`, from the cache if possible. For a large file, only the id and size
+    /// are loaded.
     fn content(
         &self,
         repository: &dyn Repository,
@@ -313,7 +344,7 @@ mod tests {
 
     const TREE: TreeKind = TreeKind::Files;
 
-    /// Answers one call of the minion `web-1`.
+    /// Sends one call from the minion `web-1` to a new file server.
     async fn call(cluster: &TestCluster, call: FileCall) -> Result<FileAnswer, Unserved> {
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
@@ -322,13 +353,13 @@ mod tests {
         server.answer(&MinionId::new("web-1").unwrap(), call).await
     }
 
-    /// Returns a read of `paths` from their beginning, with no limit of its own.
+    /// Builds a request to read `paths` from the beginning, without a length limit.
     fn read_of(revision: ObjectId, paths: &[&str]) -> Read {
         let objects = paths.iter().map(|path| ObjectName::Path((*path).into())).collect();
         Read { revision, objects, offset: 0, length: usize::MAX }
     }
 
-    /// Returns an answer with these parts, each given as the size of its object and its bytes.
+    /// Builds the expected response from pairs of an object's total size and the bytes returned.
     fn parts(parts: &[(u64, &str)]) -> Result<FileAnswer, Unserved> {
         let part = |(size, body): &(u64, &str)| Part { size: *size, body: body.as_bytes().into() };
         Ok(FileAnswer::Parts(parts.iter().map(part).collect()))
@@ -346,9 +377,9 @@ mod tests {
     }
 
     #[track_caller]
-    fn assert_invalid(answer: Result<FileAnswer, Unserved>, words: &str) {
+    fn assert_invalid(answer: Result<FileAnswer, Unserved>, expected_message: &str) {
         let Err(Unserved::Invalid(cause)) = answer else { panic!("{answer:?}") };
-        assert!(cause.contains(words), "{cause}");
+        assert!(cause.contains(expected_message), "{cause}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,10 +1,10 @@
-//! What minions send with `cp.push`: `minions/ID/files/PATH` in the data directory of the master
-//! that they are attached to.
+//! Stores the files that minions upload with `cp.push`. They go to `minions/ID/files/PATH` in the
+//! data directory of the master that the minion is connected to.
 //!
-//! **Invariants.** A minion writes below its own directory only, and within its quota; all minions
-//! together leave room for the log. A file appears whole and synced, or not at all.
+//! A minion can only write below its own directory and within its quota. All minions together must
+//! leave disk space for the Raft log. A file appears complete and synced, or not at all.
 //!
-//! **Caveat.** These files are not replicated, and not in backups.
+//! These files are neither replicated nor included in backups.
 
 use saltern_wire::MinionId;
 use saltern_wire::fetch::{Part, Push};
@@ -15,32 +15,47 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// A file or directory counts for at least this part of a quota, which bounds the walk that
-/// measures it.
+/// The maximum number of files and directories for one minion. Each counts as at least
+/// `1 / ENTRIES_MAX` of the quota, which bounds the directory walk that measures the usage.
 const ENTRIES_MAX: u64 = 1024;
 
-/// Bytes above the disk's reserve that pushes leave free: the log has to grow too, and a master at
-/// its reserve refuses returns.
+/// The number of bytes that uploads must leave free in addition to the disk's reserve. The Raft log
+/// needs to grow too, and a master that is down to its reserve rejects job returns.
 const HEADROOM_BYTES: u64 = 1 << 30;
 
-/// A push that has not grown for this long is broken: its minion gives up after a minute.
+/// The idle time after which a partial upload counts as abandoned. A minion gives up after one
+/// minute.
 const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 
-/// What a part is judged by.
+/// The limits that an uploaded part is checked against.
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
-    /// Bytes that one minion may keep here.
+    /// The maximum number of bytes that one minion may store on this master.
     pub quota: u64,
-    /// Free bytes above the disk's reserve.
+    /// The number of free bytes on the disk, not counting its reserve.
     pub room_bytes: u64,
+    /// The current time, for detecting abandoned uploads.
     pub now: SystemTime,
 }
 
-/// Appends a part if it is the next one. Gives how many bytes of the file are here.
-pub(super) fn store(all: &Path, minion: &MinionId, push: &Push, limits: Limits) -> io::Result<u64> {
+/// Stores one part of a file that `minion` uploads, in the minion's directory under `root`. Returns
+/// how many bytes of the file this master now has, which is the offset at which the minion
+/// continues.
+///
+/// A part that is out of order is ignored. After the last part, the file is verified and moved into
+/// place.
+///
+/// Fails if the path or offset is invalid, the quota or the disk space is exceeded, or the complete
+/// file does not match its id.
+pub(super) fn store(
+    root: &Path,
+    minion: &MinionId,
+    push: &Push,
+    limits: Limits,
+) -> io::Result<u64> {
     let Limits { quota, room_bytes, now } = limits;
     let Push { path, id, offset, part: Part { size, body } } = push;
-    let own = all.join(check_name(minion.as_str().as_bytes()).map_err(io::Error::other)?);
+    let minion_dir = root.join(check_name(minion.as_str().as_bytes()).map_err(io::Error::other)?);
     let names = split_path(path).map_err(io::Error::other)?;
     if names.is_empty() || offset.saturating_add(body.len() as u64) > *size {
         return Err(io::Error::other(format!(
@@ -48,25 +63,28 @@ pub(super) fn store(all: &Path, minion: &MinionId, push: &Push, limits: Limits) 
         )));
     }
 
-    let incoming = own.join("incoming");
-    let dest = own.join("files").join(names.join("/"));
+    let incoming = minion_dir.join("incoming");
+    let dest = minion_dir.join("files").join(names.join("/"));
     let partial = incoming.join(id.to_string());
     DirBuilder::new().recursive(true).mode(0o700).create(&incoming)?;
     remove_abandoned(&incoming, now)?;
-    let held = partial.metadata().map_or(0, |found| found.len());
-    if held != *offset && *offset > 0 {
-        return Ok(if held < *size { held } else { 0 });
+
+    // If this part is out of order, tell the minion where to resume. Offset 0 always starts over.
+    let received_bytes = partial.metadata().map_or(0, |metadata| metadata.len());
+    if received_bytes != *offset && *offset > 0 {
+        return Ok(if received_bytes < *size { received_bytes } else { 0 });
     }
 
-    let least = quota.div_ceil(ENTRIES_MAX);
-    let needed = size.saturating_add(least * names.len() as u64);
+    // Check the quota and the free space. If either is exceeded, delete the partial file.
+    let entry_bytes_min = quota.div_ceil(ENTRIES_MAX);
+    let needed = size.saturating_add(entry_bytes_min * names.len() as u64);
     let refuse = |cause: String| {
-        // Before the first part there is no file.
+        // The partial file does not exist before the first part, so errors are ignored.
         let _ = fs::remove_file(&partial);
         Err(io::Error::other(cause))
     };
 
-    if used(&own, [&partial, &dest], least)?.saturating_add(needed) > quota {
+    if used(&minion_dir, [&partial, &dest], entry_bytes_min)?.saturating_add(needed) > quota {
         return refuse(format!(
             "{size} more bytes from {minion} exceed file_recv_bytes_max ({quota}): raise it, \
              or clear minions/{minion} on the master. A broken push counts for ten minutes"
@@ -80,18 +98,21 @@ pub(super) fn store(all: &Path, minion: &MinionId, push: &Push, limits: Limits) 
         ));
     }
 
+    // Append the part, and move the file into place once it is complete.
     let mut file = File::options().append(true).create(true).open(&partial)?;
     file.set_len(*offset)?;
     file.write_all(body)?;
-    let held = offset + body.len() as u64;
-    if held == *size {
-        finish(&partial, *id, &dest, &own).inspect_err(|_| drop(fs::remove_file(&partial)))?;
+    let received_bytes = offset + body.len() as u64;
+    if received_bytes == *size {
+        finish(&partial, *id, &dest, &minion_dir)
+            .inspect_err(|_| drop(fs::remove_file(&partial)))?;
     }
 
-    Ok(held)
+    Ok(received_bytes)
 }
 
-/// Broken pushes are not to use up the quota for ever.
+/// Deletes the partial files in `incoming` that have been idle for too long, so that abandoned
+/// uploads do not use up the quota forever.
 fn remove_abandoned(incoming: &Path, now: SystemTime) -> io::Result<()> {
     for entry in fs::read_dir(incoming)? {
         let entry = entry?;
@@ -105,7 +126,9 @@ fn remove_abandoned(incoming: &Path, now: SystemTime) -> io::Result<()> {
     Ok(())
 }
 
-fn finish(partial: &Path, id: ObjectId, dest: &Path, own: &Path) -> io::Result<()> {
+/// Verifies that the complete file `partial` has the git blob id `id`, then durably moves it to
+/// `dest` below `minion_dir`.
+fn finish(partial: &Path, id: ObjectId, dest: &Path, minion_dir: &Path) -> io::Result<()> {
     let mut file = BufReader::new(File::open(partial)?);
     let mut hasher = ObjectHasher::new(ObjectKind::Blob, partial.metadata()?.len());
     while !file.fill_buf()?.is_empty() {
@@ -118,26 +141,35 @@ fn finish(partial: &Path, id: ObjectId, dest: &Path, own: &Path) -> io::Result<(
     }
 
     file.get_ref().sync_all()?;
-    fs::create_dir_all(dest.parent().unwrap_or(own))?;
+    fs::create_dir_all(dest.parent().unwrap_or(minion_dir))?;
     fs::rename(partial, dest)?;
 
-    // The minion may remove its own copy next.
-    let mut dirs =
-        dest.ancestors().skip(1).take_while(|dir| *dir != own).chain(own.ancestors().take(3));
+    // Sync all parent directories up to the data directory, because the minion may delete its own
+    // copy next.
+    let mut dirs = dest
+        .ancestors()
+        .skip(1)
+        .take_while(|dir| *dir != minion_dir)
+        .chain(minion_dir.ancestors().take(3));
     dirs.try_for_each(|dir| File::open(dir)?.sync_all())
 }
 
-/// What a directory holds besides the files `replaced`, in bytes.
-fn used(dir: &Path, replaced: [&Path; 2], least: u64) -> io::Result<u64> {
+/// Returns the bytes that `dir` counts against the quota, leaving out the files in `replaced`. Each
+/// file and directory counts as at least `entry_bytes_min`.
+fn used(dir: &Path, replaced: [&Path; 2], entry_bytes_min: u64) -> io::Result<u64> {
     let mut bytes = 0u64;
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let path = entry.path();
-        let found = entry.metadata()?;
-        if found.is_dir() {
-            bytes = bytes.saturating_add(least).saturating_add(used(&path, replaced, least)?);
+        let metadata = entry.metadata()?;
+        if metadata.is_dir() {
+            bytes = bytes.saturating_add(entry_bytes_min).saturating_add(used(
+                &path,
+                replaced,
+                entry_bytes_min,
+            )?);
         } else if !replaced.contains(&path.as_path()) {
-            bytes = bytes.saturating_add(found.len().max(least));
+            bytes = bytes.saturating_add(metadata.len().max(entry_bytes_min));
         }
     }
     Ok(bytes)
@@ -152,21 +184,27 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let minion = MinionId::new("web").unwrap();
         let now = dir.path().metadata().unwrap().modified().unwrap();
-        let roomy = Limits { quota: 1000, room_bytes: u64::MAX, now };
+        let ample = Limits { quota: 1000, room_bytes: u64::MAX, now };
         let send = |path: &str, offset, limits| {
             let id = path.repeat(40).parse().unwrap();
             let part = Part { size: 900, body: vec![0; 200] };
             store(dir.path(), &minion, &Push { path: path.into(), id, offset, part }, limits)
         };
-        let short = send("a", 0, Limits { room_bytes: HEADROOM_BYTES + 899, ..roomy }).unwrap_err();
-        assert!(short.to_string().contains("would leave the master less than 1 GiB"), "{short}");
-        assert_eq!(send("a", 0, roomy).unwrap(), 200);
-        assert!(send("b", 0, roomy).is_err(), "both exceed the quota");
-        assert_eq!(send("a", 200, roomy).unwrap(), 400);
-        assert_eq!(send("b", 0, Limits { now: now + 2 * ABANDONED_AFTER, ..roomy }).unwrap(), 200);
+
+        // An upload that would use the headroom is rejected.
+        let error = send("a", 0, Limits { room_bytes: HEADROOM_BYTES + 899, ..ample }).unwrap_err();
+        assert!(error.to_string().contains("would leave the master less than 1 GiB"), "{error}");
+
+        // While the upload of "a" is in progress, it keeps its parts and "b" does not fit.
+        assert_eq!(send("a", 0, ample).unwrap(), 200);
+        assert!(send("b", 0, ample).is_err(), "both exceed the quota");
+        assert_eq!(send("a", 200, ample).unwrap(), 400);
+
+        // Once "a" is abandoned, its parts are deleted and "b" fits.
+        assert_eq!(send("b", 0, Limits { now: now + 2 * ABANDONED_AFTER, ..ample }).unwrap(), 200);
     }
 
-    /// Sends the part of the file `abcd` that begins at `offset`, and claims that it is `body`.
+    /// Uploads `body` as the part at `offset` of a file whose declared content is `abcd`.
     fn send_part(directory: &Path, offset: u64, body: &str) -> io::Result<u64> {
         let id = ObjectId::of(ObjectKind::Blob, b"abcd").unwrap();
         let push =

@@ -1,4 +1,4 @@
-//! When a pillar is rendered again, and when it comes from the cache.
+//! Tests of when a pillar is rendered again and when it comes from the cache.
 
 use super::*;
 

@@ -1,12 +1,13 @@
-//! Which top files count, and what `pillarenv` may choose.
+//! Tests of which top files apply and what `pillarenv` may select.
 
 use super::*;
 use saltern_wire::environment::SourceKind;
 
-/// An environment whose own top file gives a key to every minion.
+/// The files of an environment `dev`, whose own top file gives the key `dev` to every minion.
 const DEV: [(&str, &str); 2] = [("top.sls", "dev:\n  '*': [app]\n"), ("app.sls", "dev: 1")];
 
-/// Starts a master whose `base` does not name the pushed environment `dev`.
+/// Starts a master with the pushed environments `base` and `dev`. The top file of `base` does not
+/// mention `dev`.
 async fn base_and_dev(config: PillarConfig) -> Fixture {
     let fixture = Fixture::with_config(config).await;
     fixture.push_app("base: 1").await;

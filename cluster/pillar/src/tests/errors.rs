@@ -1,4 +1,4 @@
-//! What fails a pillar, and how much of the cause each reader is told.
+//! Tests of what makes a pillar fail, and how much of the error each kind of reader sees.
 
 use super::*;
 use saltern_wire::files::ObjectKind;

@@ -1,8 +1,8 @@
-//! What a minion and its job can change about the pillar.
+//! Tests of how far a minion and its job can influence the pillar.
 
 use super::*;
 
-/// A pillar file that shows whether templates see the `pillar=` of the job.
+/// A pillar file that shows whether templates can see the job's `pillar=` argument.
 const SHOWS_ROLE: &str = "seen: {{ pillar.get('role', 'nothing') }}";
 
 #[tokio::test(start_paused = true)]

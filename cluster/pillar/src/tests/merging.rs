@@ -1,4 +1,4 @@
-//! How the pillar tree and external sources are merged.
+//! Tests of how the pillar tree and external sources are merged.
 
 use super::*;
 use crate::error::Unrendered;
@@ -11,13 +11,15 @@ fn with_command(command: &str) -> PillarConfig {
     PillarConfig { external: vec![source], ..PillarConfig::default() }
 }
 
-/// Returns a configuration whose source overlaps with the tree of [`render`], and has `options`.
+/// Returns a configuration with `options` and one external source. The source sets some of the same
+/// keys as the pillar tree of [`render`].
 fn overlapping(options: Value) -> PillarConfig {
     let config = with_command(r#"echo '{"app": {"port": 443, "hosts": ["%s"]}}'"#);
     PillarConfig { options: options.as_object().unwrap().clone(), ..config }
 }
 
-/// Renders a small tree and the sources of `config`, on a thread that may wait for a command.
+/// Renders a small pillar tree together with the external sources of `config`. Uses a blocking
+/// thread, because a source may run a command.
 async fn render(config: PillarConfig) -> Result<Value, Unrendered> {
     let fixture = Fixture::with_config(config).await;
     fixture.push_app("app: {port: 80, user: www, hosts: [db-1]}").await;

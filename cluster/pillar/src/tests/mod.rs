@@ -1,4 +1,5 @@
-//! Tests of whole renderings, on one master in memory whose templates run in the test's process.
+//! End-to-end tests of pillar rendering on one in-memory master. Templates run in the test's own
+//! process.
 
 mod caching;
 mod environments;
@@ -54,7 +55,8 @@ impl Fixture {
         fixture
     }
 
-    /// Applies `command` at a logical time of its own, so that its order to others is clear.
+    /// Applies `command` with a short pause before and after, so that no other command has the same
+    /// logical time.
     async fn apply(&self, command: Command) {
         tokio::time::sleep(Duration::from_millis(10)).await;
         self.cluster.master.apply(command).await;
@@ -125,7 +127,8 @@ impl Fixture {
     }
 }
 
-/// Returns what the minion is told of a pillar that does not render.
+/// Returns the error message that the minion receives for a pillar that does not render. Panics on
+/// any other result.
 #[track_caller]
 fn message(result: Result<Value, CallError>) -> String {
     let Err(CallError::Invalid(message)) = result else { panic!("{result:?}") };

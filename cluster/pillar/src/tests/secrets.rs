@@ -1,4 +1,4 @@
-//! Who gets a secret, and where it is masked.
+//! Tests of which minions get a secret and where it is masked.
 
 use super::*;
 use saltern_consensus::admission::workers::FairWorkers;
@@ -76,7 +76,8 @@ async fn an_error_is_masked_before_it_is_shortened() {
 
     let error = fixture.pillars.view(&fixture.minion, None, None).await.unwrap_err();
 
-    // A cut leaves the beginning of one copy and the end of another one.
+    // Shortening before masking would leave the start of one copy of the password and the end of
+    // another.
     let leaks = |word: &str| PASSWORD.starts_with(word) || PASSWORD.ends_with(word);
     assert!(error.message.contains('…'), "{error}");
     assert!(!error.message.split_whitespace().any(leaks), "{error}");

@@ -1,15 +1,16 @@
-//! The processes in which a master parses and renders templates (ADR 48).
+//! The worker processes in which a master parses and renders templates (ADR 48).
 //!
 //! ```text
-//!   master: Workers ── process ── Task ──▶ program ── templates: compiled once a revision
-//!           Answers ◀─────────── Question ─────────── remote: files, functions, keys
+//!   master                              worker process
+//!   Workers ────────── task ──────────▶ templates: compiled once per revision
+//!   MasterAccess ◀──── request ──────── remote: files, functions, decryption
 //! ```
 //!
-//! **Invariants.** A template that exhausts memory, stack or time ends its worker and fails its own
-//! task. What it can hand to the master is bounded. No worker outlives its master.
+//! A template that exhausts memory, stack or time kills only its worker and fails only its own
+//! task. The data that it can send to the master is limited in size. No worker outlives its master.
 //!
-//! **Caveats.** A worker limits resources and is no sandbox: it runs as the master's user, and
-//! serves one minion after another.
+//! A worker limits resources, but it is not a sandbox. It runs as the master's user and serves one
+//! minion after another.
 
 mod process;
 mod program;
@@ -30,23 +31,27 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use templates::Templates;
 
-/// A worker ends after it was idle for this long, or up to twice as long.
+/// The idle time after which a worker is stopped. The check runs at the same interval, so a worker
+/// may stay idle for up to twice as long.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// The workers of a master. Callers bound how many are busy.
+/// The pool of processes that render templates for a master. The callers limit how many are busy at
+/// once.
 pub(crate) struct Workers {
     config: WorkerConfig,
     clock: Arc<dyn Clock>,
-    /// Each with the time of its last task, the warmest last.
+    /// The idle workers, each with the time at which it finished its last task. The most recently
+    /// used one is last.
     idle: Mutex<Vec<(Process, Duration)>>,
     pub large: LargePlace,
 }
 
-/// For tasks that ask nothing.
+/// A stand-in for the master that rejects every request. It is used for syntax checks, which make
+/// none.
 struct NoAnswers;
 
 impl Workers {
-    /// Call it within a runtime. It starts no process yet.
+    /// Creates an empty pool. Must be called inside a Tokio runtime.
     pub(crate) fn new(config: WorkerConfig, clock: Arc<dyn Clock>) -> Arc<Self> {
         let workers =
             Arc::new(Self { config, clock, idle: Mutex::default(), large: LargePlace::default() });
@@ -56,7 +61,11 @@ impl Workers {
         workers
     }
 
-    /// Blocks until the task is done.
+    /// Runs `task` in an idle or new worker process, and blocks until it is done. `master` handles
+    /// the worker's requests.
+    ///
+    /// The task runs in this process instead if no worker program is configured or there are no
+    /// pillar files to render.
     pub(crate) fn perform(
         &self,
         task: Task,
@@ -64,8 +73,9 @@ impl Workers {
     ) -> Result<Output, Unrendered> {
         let has_no_files =
             matches!(&task, Task::Render { subject, .. } if subject.revisions.is_empty());
-        let Some(program) = self.config.program.as_ref().filter(|_| !has_no_files) else {
-            return Templates::new(master).perform(task);
+        let program = match &self.config.program {
+            Some(program) if !has_no_files => program,
+            _ => return Templates::new(master).perform(task),
         };
 
         let mut process = self
@@ -78,14 +88,16 @@ impl Workers {
                 ))
             })?;
 
-        let done = process.perform(task, &*master, &*self.clock, &self.large)?;
+        // Reuse the worker afterwards, unless it has died or retains too much memory.
+        let result = process.perform(task, &*master, &*self.clock, &self.large)?;
         if !process.is_swollen() {
             self.idle.lock().push((process, self.clock.monotonic()));
         }
 
-        done
+        result
     }
 
+    /// Parses the SLS file `content` in a worker, and fails if its syntax is invalid.
     pub(crate) fn check_syntax(&self, path: &str, content: &[u8]) -> Result<(), Unrendered> {
         self.perform(
             Task::Syntax { path: path.into(), content: content.into() },
@@ -94,22 +106,24 @@ impl Workers {
         .map(drop)
     }
 
+    /// Takes the most recently used idle worker that is still alive, discarding dead ones.
     fn take(&self) -> Option<Process> {
         std::iter::from_fn(|| self.idle.lock().pop())
             .find_map(|(mut process, _)| process.is_alive().then_some(process))
     }
 }
 
-/// Ends with the workers.
+/// Periodically stops the workers that have been idle for too long. Returns when the pool is
+/// dropped.
 async fn end_idle(workers: Weak<Workers>) {
     loop {
         tokio::time::sleep(IDLE).await;
         let Some(workers) = workers.upgrade() else { return };
         let now = workers.clock.monotonic();
-        let ended: Vec<_> =
+        let expired: Vec<_> =
             workers.idle.lock().extract_if(.., |(_, since)| *since + IDLE <= now).collect();
-        if !ended.is_empty() {
-            tokio::task::spawn_blocking(move || drop(ended));
+        if !expired.is_empty() {
+            tokio::task::spawn_blocking(move || drop(expired));
         }
     }
 }

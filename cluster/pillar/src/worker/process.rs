@@ -1,4 +1,4 @@
-//! One worker, as its master holds it.
+//! The master's handle to one worker process.
 
 use super::program::{ARGUMENT, BEGINS, EXIT_FAULT};
 use super::protocol::{Answers, FromWorker, Output, Question, Task, ToWorker, from_worker, send};
@@ -17,45 +17,52 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Bytes at the end of a dead worker's standard error that are searched for the cause.
+/// The number of bytes at the end of a dead worker's standard error that are searched for the
+/// reason of its death.
 const TRACE_BYTES_MAX: u64 = 16 << 10;
 
-/// Time for gpg and sops that does not count against the templates: after a restart they open
-/// hundreds of messages.
+/// The total time per task that gpg and sops may take without counting against the templates'
+/// timeout. After a restart of the master, they have to decrypt hundreds of messages.
 const DECRYPTING_MAX: Duration = Duration::from_secs(300);
 
+/// A running worker process that renders templates. Dropping the handle kills the process.
 pub(super) struct Process {
     child: Child,
     socket: BufReader<UnixStream>,
-    /// Its standard error, in memory: a panic may quote a secret. Writing to it does not wake the
-    /// master.
+    /// The worker's standard error. It is an in-memory file because a panic message may quote a
+    /// secret. Unlike a pipe, it does not wake the master on each write.
     trace: File,
     memory_mib: u64,
     timeout: Duration,
 }
 
 impl Process {
+    /// Starts `program` as a worker, with a socket to the master as its standard output.
     pub(super) fn start(program: &Path, config: &WorkerConfig) -> io::Result<Self> {
         let memory_mib = config.memory_mib;
         let timeout = Duration::from_secs(config.timeout_seconds);
-        let (socket, theirs) = UnixStream::pair()?;
+        let (socket, worker_socket) = UnixStream::pair()?;
         socket.set_write_timeout(Some(timeout))?;
-        let trace = File::from(memfd_create("templates", MemfdFlags::CLOEXEC)?);
+        let stderr = File::from(memfd_create("templates", MemfdFlags::CLOEXEC)?);
         let mut command = Command::new(program);
         command.arg0("saltern-master").arg(ARGUMENT).arg(memory_mib.to_string()).process_group(0);
 
-        // By itself the allocator reserves 1 GiB at once, which would count against the limit.
+        // By default the allocator reserves 1 GiB at once, which would count against the memory
+        // limit.
         command.env_clear().env("MIMALLOC_ARENA_RESERVE", "32MiB");
         command.envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"));
         let child = command
             .stdin(Stdio::piped())
-            .stdout(OwnedFd::from(theirs))
-            .stderr(trace.try_clone()?)
+            .stdout(OwnedFd::from(worker_socket))
+            .stderr(stderr.try_clone()?)
             .spawn()?;
-        Ok(Self { child, socket: BufReader::new(socket), trace, memory_mib, timeout })
+        Ok(Self { child, socket: BufReader::new(socket), trace: stderr, memory_mib, timeout })
     }
 
-    /// The inner error is that of a template. After the outer one the process is gone.
+    /// Runs `task` in the worker, and lets `master` handle its requests.
+    ///
+    /// The inner error comes from a template, and the worker remains usable. The outer error means
+    /// that the worker has died or was killed.
     pub(super) fn perform(
         &mut self,
         task: Task,
@@ -70,7 +77,8 @@ impl Process {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Whether it keeps more than a quarter of its memory, which the next task would lack.
+    /// Returns whether the worker retains more than a quarter of its memory limit, which its next
+    /// task would then lack.
     pub(super) fn is_swollen(&self) -> bool {
         let process = procfs::process::Process::new(self.child.id().cast_signed());
         let Ok(memory) = process.and_then(|process| process.statm()) else { return false };
@@ -79,6 +87,8 @@ impl Process {
         private_bytes > (self.memory_mib << 20) / 4
     }
 
+    /// Sends `task` to the worker and answers its requests until it reports the result. Fails if
+    /// the socket fails or the task times out.
     fn converse(
         &mut self,
         task: Task,
@@ -89,36 +99,39 @@ impl Process {
         self.trace.set_len(0)?;
         self.trace.rewind()?;
 
-        let mut for_keys = DECRYPTING_MAX;
+        let mut decryption_allowance = DECRYPTING_MAX;
         let mut deadline = clock.monotonic() + self.timeout;
         let mut message = ToWorker::Task(Box::new(task));
         loop {
-            let left = deadline.saturating_sub(clock.monotonic());
-            if left.is_zero() {
+            let remaining = deadline.saturating_sub(clock.monotonic());
+            if remaining.is_zero() {
                 return Err(ErrorKind::TimedOut.into());
             }
 
-            self.socket.get_ref().set_read_timeout(Some(left))?;
+            self.socket.get_ref().set_read_timeout(Some(remaining))?;
             send(self.socket.get_ref(), &message)?;
 
             match from_worker(&mut self.socket, large)? {
-                FromWorker::Question(question @ (Question::Gpg(_) | Question::Sops(_))) => {
+                FromWorker::Question(request @ (Question::Gpg(_) | Question::Sops(_))) => {
+                    // Time spent decrypting extends the deadline, up to the allowance.
                     let began = clock.monotonic();
-                    message = ToWorker::Answer(master.answer(question));
-                    let took = clock.monotonic().saturating_sub(began).min(for_keys);
-                    (deadline, for_keys) = (deadline + took, for_keys - took);
+                    message = ToWorker::Answer(master.answer(request));
+                    let took = clock.monotonic().saturating_sub(began).min(decryption_allowance);
+                    deadline += took;
+                    decryption_allowance -= took;
                 }
-                FromWorker::Question(question) => {
-                    message = ToWorker::Answer(master.answer(question))
-                }
-                FromWorker::Done(done) => return Ok(done),
+                FromWorker::Question(request) => message = ToWorker::Answer(master.answer(request)),
+                FromWorker::Done(result) => return Ok(result),
             }
         }
     }
 
-    /// Ends a worker whose conversation broke, and tells why and in which file.
+    /// Kills a worker after communication with it failed with `error`. Returns an error that
+    /// explains the likely reason and names the SLS file that was being rendered.
     fn end(&mut self, error: ErrorKind) -> Unrendered {
         let status = self.child.kill().and_then(|()| self.child.wait()).ok();
+
+        // Any exit code other than `EXIT_FAULT` means that the worker never got to run a template.
         if let Some(code) =
             status.and_then(|status| status.code()).filter(|code| *code != i32::from(EXIT_FAULT))
         {
@@ -128,9 +141,10 @@ impl Process {
             ));
         }
 
+        // Infer the reason from the I/O error, the worker's last output and the signal.
         let signal = status.and_then(|status| status.signal());
-        let trace = self.end_of_trace().unwrap_or_default();
-        let why = if matches!(error, ErrorKind::TimedOut | ErrorKind::WouldBlock) {
+        let stderr = self.end_of_trace().unwrap_or_default();
+        let reason = if matches!(error, ErrorKind::TimedOut | ErrorKind::WouldBlock) {
             let seconds = self.timeout.as_secs();
             format!(
                 "the templates have not ended after {seconds} s: look at their loops and commands, \
@@ -139,7 +153,7 @@ impl Process {
         } else if error == ErrorKind::InvalidData {
             "the template gives more or deeper data than a master takes: serve large data as files"
                 .into()
-        } else if trace.contains("memory allocation of") {
+        } else if stderr.contains("memory allocation of") {
             format!(
                 "the template needs more than {} MiB: look at its loops, \
                  or raise pillar_memory_mib",
@@ -153,16 +167,19 @@ impl Process {
                 .into()
         };
 
-        match trace.lines().rev().find_map(|line| line.strip_prefix(BEGINS)) {
+        // The worker logs each SLS file before rendering it, so the last such line names the
+        // culprit.
+        match stderr.lines().rev().find_map(|line| line.strip_prefix(BEGINS)) {
             Some(path) => Unrendered::Broken {
-                cause: format!("{path}: {why}"),
+                cause: format!("{path}: {reason}"),
                 place: Some(path.into()),
                 is_public: true,
             },
-            None => Unrendered::plainly(why),
+            None => Unrendered::plainly(reason),
         }
     }
 
+    /// Returns the last part of the worker's standard error.
     fn end_of_trace(&mut self) -> io::Result<String> {
         let start = self.trace.metadata()?.len().saturating_sub(TRACE_BYTES_MAX);
         let mut bytes = Vec::new();
@@ -174,7 +191,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended already.
+        // Errors are ignored because the worker may have exited already.
         let _ = (self.child.kill(), self.child.wait());
     }
 }
@@ -187,10 +204,10 @@ mod tests {
     fn a_worker_that_cannot_start_is_not_blamed_on_the_template() -> io::Result<()> {
         let mut worker = Process::start(Path::new("/bin/false"), &WorkerConfig::default())?;
         worker.child.wait()?;
-        let told = worker.end(ErrorKind::UnexpectedEof);
+        let error = worker.end(ErrorKind::UnexpectedEof);
         assert!(
-            matches!(&told, Unrendered::Later(why) if why.contains("did not start (exit code 1)")),
-            "{told:?}"
+            matches!(&error, Unrendered::Later(message) if message.contains("did not start (exit code 1)")),
+            "{error:?}"
         );
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! What a master and its worker say to each other. Both are the same program, so none of it has a
-//! history.
+//! The messages between a master and its worker processes. Both run the same executable, so the
+//! messages need no versioning.
 
 use crate::error::Unrendered;
 use crate::large::LargePlace;
@@ -14,17 +14,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Longest message, in bytes: the largest pillar, and as much again for what goes with it.
+/// The maximum size of a message from a worker, in bytes: the largest pillar, plus as much again
+/// for accompanying data.
 const MESSAGE_BYTES_MAX: usize = 2 * PILLAR_BYTES_MAX;
 
-/// What a worker is to do.
+/// A task for a worker process.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Task {
-    /// Renders the tree under this `pillarenv`, and finds the origins of `key`.
+    /// Renders the pillar tree with `environment` as `pillarenv`, and finds the origins of `key`.
     Render { subject: Subject, environment: Option<String>, key: Option<String> },
-    /// Finds the places at which a grain decides.
+    /// Finds the locations where a grain, which a minion can forge, decides who gets pillar data.
     Exposed(Subject),
-    /// Parses one SLS.
+    /// Checks the syntax of one SLS file.
     Syntax {
         path: String,
         #[serde(with = "serde_bytes")]
@@ -32,38 +33,43 @@ pub(crate) enum Task {
     },
 }
 
-/// The tree and the minion of a task.
+/// The inputs that a worker needs to render for one minion: the revisions of the pillar tree and
+/// the minion's data.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Subject {
     pub revisions: Revisions,
     pub grains: Map,
-    /// The pillar so far, packed.
+    /// The pillar merged before this task, packed into JSON.
     pub pillar: Value,
     pub options: Map,
     pub secrets: BTreeMap<String, String>,
-    /// `pillar_host_access`.
+    /// Whether `pillar_host_access` is set.
     pub host_access: bool,
-    /// `salt_bridge`.
+    /// Whether `salt_bridge` is enabled.
     pub bridge: bool,
 }
 
-/// What came of a task; each fills its own fields.
+/// The result of a worker's task. Each kind of task fills only its own fields.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Output {
-    /// The pillar, packed.
+    /// The rendered pillar, packed into JSON.
     pub data: Value,
-    /// About how many bytes of memory it takes.
+    /// The estimated memory use of the pillar and its origins, in bytes.
     pub weight: usize,
+    /// The locations that set the requested key.
     pub origins: Vec<Origin>,
+    /// The locations where a grain decides who gets pillar data.
     pub exposed: Vec<String>,
-    /// The paths that were looked at, by environment.
+    /// The paths that templates have read or looked for, by environment.
     pub files: BTreeMap<String, BTreeSet<String>>,
-    /// On the master, the place for a large pillar, if it was needed to decode this one.
+    /// The permit for a large pillar, if the master needed it to decode this message. Always `None`
+    /// in the worker.
     #[serde(skip)]
     pub large_place: Option<OwnedSemaphorePermit>,
 }
 
-/// What templates need of the master: the methods of `Tree`, `Host` and `Decrypt`.
+/// A request from a worker's templates to the master. The variants mirror the methods of `Tree`,
+/// `Host` and `Decrypt`.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Question {
     Read {
@@ -75,7 +81,8 @@ pub(crate) enum Question {
     },
     Has(String),
     Call(Invocation),
-    /// An SLS for stock Salt. `data` has grains, pillar, options and further variables, packed.
+    /// Renders an SLS file with stock Salt. `data` holds the grains, pillar, options and further
+    /// variables, each packed into JSON.
     Foreign {
         environment: String,
         sls: String,
@@ -89,23 +96,26 @@ pub(crate) enum Question {
         level: String,
         message: String,
     },
-    /// All that is to be masked by now.
+    /// Reports all strings derived from secrets so far, which the master must mask too.
     Hide(Vec<String>),
     Gpg(String),
     Sops(String),
 }
 
+/// The master's response to a worker's request.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Answer {
     Value(Value),
     Bytes(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
-/// The master, as templates reach it.
+/// The interface through which templates reach the master, either directly or over a worker's
+/// socket.
 pub(crate) trait Answers: Send + Sync {
+    /// Handles one request of a template. The error is a message for the template's author.
     fn answer(&self, question: Question) -> Result<Answer, String>;
 
-    /// Hears which SLS is rendered next.
+    /// Announces that the SLS file at `path` is rendered next.
     fn begin(&self, _path: &str) {}
 }
 
@@ -139,29 +149,31 @@ impl Answer {
     }
 }
 
-/// In one write, so that the reader wakes once.
+/// Sends `message` with its length prefix. Uses a single write, so that the reader wakes only once.
 pub(super) fn send(mut socket: impl Write, message: &impl Encoded) -> io::Result<()> {
     let body = encode(message);
     socket.write_all(&[body.len().to_be_bytes().as_slice(), body.as_slice()].concat())
 }
 
-/// From a worker, which is held to [`MESSAGE_BYTES_MAX`]. A long message waits in the worker until
-/// `large` admits it.
+/// Receives a message from a worker. Fails if it is longer than [`MESSAGE_BYTES_MAX`].
+///
+/// A long message is not read until `large` grants its permit, so it waits in the worker's memory.
 pub(super) fn from_worker(mut socket: impl Read, large: &LargePlace) -> io::Result<FromWorker> {
     let length = receive_length(&mut socket)?;
     if length > MESSAGE_BYTES_MAX {
         return Err(io::ErrorKind::InvalidData.into());
     }
 
-    let place = large.admit(length);
+    let permit = large.admit(length);
     let mut message = receive_body(socket, length)?;
     if let FromWorker::Done(Ok(output)) = &mut message {
-        output.large_place = place;
+        output.large_place = permit;
     }
     Ok(message)
 }
 
-/// From the master. What the mine answers may be longer than a pillar.
+/// Receives a message from the master. There is no size limit, because a result from the mine may
+/// be larger than a pillar.
 pub(super) fn from_master(mut socket: impl Read) -> io::Result<ToWorker> {
     let length = receive_length(&mut socket)?;
     receive_body(socket, length)

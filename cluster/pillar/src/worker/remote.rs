@@ -1,7 +1,8 @@
-//! The master's files, functions and keys, as the templates in a worker see them.
+//! Gives the templates in a worker process access to the master's files, functions and decryption
+//! keys.
 //!
-//! **Invariants.** What would take the master much more memory than its message has bytes is
-//! bounded here, before it is sent.
+//! Some data takes far more memory in the master than its encoded message does. The worker checks
+//! the size of such data here, before sending it.
 
 use super::protocol::{Answer, Answers, Question, Subject};
 use crate::error::shown;
@@ -20,48 +21,54 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Memory that the data of one message may take in the master, in bytes: half a million values.
+/// The maximum memory that the data of one message may take in the master, in bytes. This allows
+/// half a million values.
 const WEIGHT_MAX: usize = 64 << 20;
 
-/// What a value weighs beyond its text, in bytes.
+/// The estimated memory of one JSON value, in bytes, not counting its text.
 const VALUE_BYTES: usize = 128;
 
-/// Bytes that templates may make of secrets. Searching for them takes a hundred times as much.
+/// The maximum total size of the strings that templates derive from secrets, in bytes. The search
+/// that masks them needs a hundred times as much memory.
 const DERIVED_BYTES_MAX: usize = 1 << 20;
 
-/// Paths that one rendering may look at: as many as a tree may have files.
+/// The maximum number of paths that one rendering may read or look for. It equals the maximum
+/// number of files in a tree.
 const PATHS_MAX: usize = 100_000;
 
-/// Lines that one rendering may write into the master's log.
+/// The maximum number of lines that one rendering may write to the master's log.
 const LOG_LINES_MAX: usize = 200;
 
-/// Files by their path; `None` for one that is absent.
+/// The contents of files by path. `None` records that a file does not exist.
 type Contents = BTreeMap<String, Option<Vec<u8>>>;
 
-/// One tree. The master is asked once for each file.
+/// A worker's cache of the pillar files at one set of revisions. Each file is requested from the
+/// master only once.
 pub(super) struct Files {
     pub revisions: Revisions,
     master: Arc<dyn Answers>,
-    /// By environment.
+    /// The files read so far, by environment.
     contents: Mutex<BTreeMap<String, Contents>>,
 }
 
-/// The tree and the host of one task.
+/// The view of the master that the templates of one task have. It forwards their reads and calls to
+/// the master, and records the paths that they use.
 pub(super) struct Remote {
     pub secrets: Secrets,
     files: Arc<Files>,
     host_access: bool,
     bridge: bool,
-    /// The texts to hide that the master knows by itself.
+    /// The secret strings that the master already knew at the start of the task.
     given: BTreeSet<String>,
-    /// How many texts to hide it knows by now.
+    /// The number of secret strings that the master knows so far.
     told: AtomicUsize,
     log_lines: AtomicUsize,
-    /// What was looked at, by environment.
+    /// The paths that templates have read or looked for, by environment.
     paths: Mutex<BTreeMap<String, BTreeSet<String>>>,
 }
 
-/// About how many bytes of memory `values` take. Refuses too many, and too deep ones.
+/// Estimates the memory that `values` take, in bytes. Fails if they exceed `WEIGHT_MAX` or are
+/// nested too deeply.
 pub(super) fn weigh<'a>(values: impl Iterator<Item = &'a Value>) -> Result<usize, String> {
     let mut total = 0;
     for value in values {
@@ -78,6 +85,7 @@ pub(super) fn weigh<'a>(values: impl Iterator<Item = &'a Value>) -> Result<usize
     Ok(total)
 }
 
+/// Estimates the memory that `value` and its children take, in bytes.
 fn weight(value: &Value) -> usize {
     let within: usize = match value {
         Value::Null | Value::Bool(_) | Value::Number(_) => 0,
@@ -105,10 +113,10 @@ impl Tree for Files {
             return Ok(content.clone());
         }
 
-        let answer = self
+        let response = self
             .master
             .answer(Question::Read { environment: environment.into(), path: path.into() });
-        let content = answer.map_err(io::Error::other)?.into_bytes();
+        let content = response.map_err(io::Error::other)?.into_bytes();
         contents.entry(environment.into()).or_default().insert(path.into(), content.clone());
         Ok(content)
     }
@@ -118,11 +126,11 @@ impl Tree for Files {
             return Ok(Vec::new());
         }
 
-        let answer = self
+        let response = self
             .master
             .answer(Question::List { environment: environment.into() })
             .map_err(io::Error::other)?;
-        Ok(serde_json::from_value(answer.into_value())?)
+        Ok(serde_json::from_value(response.into_value())?)
     }
 }
 
@@ -143,7 +151,8 @@ impl Remote {
         }
     }
 
-    /// Tells the master what templates have made of secrets, if there is more of it.
+    /// Sends the master the strings that templates have derived from secrets, so that it masks them
+    /// too. Does nothing if there are no new ones. Fails if they are too large.
     pub(super) fn tell_secrets(&self) -> Result<(), String> {
         if self.told.load(Ordering::Relaxed) == self.secrets.len() {
             return Ok(());
@@ -163,6 +172,8 @@ impl Remote {
         self.ask(Question::Hide(derived)).map(drop)
     }
 
+    /// Takes the paths that templates have read or looked for, by environment. Fails if there are
+    /// more than `PATHS_MAX`.
     pub(super) fn take_paths(&self) -> Result<BTreeMap<String, BTreeSet<String>>, String> {
         let paths = std::mem::take(&mut *self.paths.lock());
         if paths.values().map(BTreeSet::len).sum::<usize>() > PATHS_MAX {
@@ -173,15 +184,17 @@ impl Remote {
         Ok(paths)
     }
 
-    /// Whether it is the first look at this path.
+    /// Records that a template has used `path`. Returns `true` if this is the first use in this
+    /// task.
     fn note(&self, environment: &str, path: &str) -> bool {
         self.paths.lock().entry(environment.into()).or_default().insert(path.into())
     }
 
-    fn ask(&self, question: Question) -> Result<Value, String> {
-        self.files.master.answer(question).map(Answer::into_value)
+    fn ask(&self, request: Question) -> Result<Value, String> {
+        self.files.master.answer(request).map(Answer::into_value)
     }
 
+    /// Has the master render `sls` with stock Salt, for a renderer that is not built in.
     fn foreign(&self, minion: &Minion, sls: &Foreign<'_>) -> Result<Value, String> {
         let data = Box::new([&minion.grains, &minion.pillar, &minion.options, sls.names].map(pack));
         weigh(data.iter())?;
@@ -210,7 +223,8 @@ impl Tree for Remote {
     }
 }
 
-/// Only files, functions and keys can fail on the master, and a worker that has lost it ends.
+/// Only requests for files, functions and decryption can fail on the master, and a worker that
+/// loses its master exits. The other methods can therefore ignore errors.
 impl Host for Remote {
     fn has(&self, function: &str) -> bool {
         self.ask(Question::Has(function.into())).is_ok_and(|has| has == true)

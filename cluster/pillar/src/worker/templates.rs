@@ -1,4 +1,4 @@
-//! What a worker does with a task, and the compiled templates that it keeps for the next.
+//! Runs tasks inside a worker process, and caches compiled templates for later tasks.
 
 use super::protocol::{Answers, Output, Subject, Task};
 use super::remote::{Files, Remote, weigh};
@@ -13,16 +13,18 @@ use saltern_wire::pillar::Origin;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-/// Trees that are kept: the current one, one that is being pushed, and one of a job from before.
+/// The number of pillar trees that a worker caches: the current one, one that is being pushed, and
+/// one for an older job.
 const TREES_MAX: NonZeroUsize = NonZeroUsize::new(3).expect("not zero");
 
-/// Places at which a grain decides that are told.
+/// The maximum number of reported locations where a grain decides who gets pillar data.
 const EXPOSED_MAX: usize = 1000;
 
+/// A worker's task runner, with its cache of files and compiled templates.
 pub(super) struct Templates {
     master: Arc<dyn Answers>,
     trees: LruCache<Revisions, (Arc<Files>, Arc<Compiled>)>,
-    /// What the last task has left.
+    /// The data of the last rendering. It is freed only after the result has been sent.
     spent: Option<(Merged, Renderer)>,
 }
 
@@ -31,7 +33,8 @@ impl Templates {
         Self { master, trees: LruCache::new(TREES_MAX), spent: None }
     }
 
-    /// Frees what the last task has left, for which its answer need not wait.
+    /// Frees the data of the last task. This is a separate step so that sending the result does not
+    /// wait for it.
     pub(super) fn clean_up(&mut self) {
         self.spent.take();
     }
@@ -61,6 +64,8 @@ impl Templates {
         }
     }
 
+    /// Renders the pillar tree for one minion with `environment` as `pillarenv`. If `key` is given,
+    /// also collects the locations that set it.
     fn render(
         &mut self,
         subject: Subject,
@@ -72,6 +77,9 @@ impl Templates {
             .map_err(|error| Unrendered::of_template(&error, &remote.secrets))?;
         let origins: Vec<Origin> =
             tree.sources.iter().filter_map(|source| origin(source, key?)).collect();
+
+        // Check the size before sending, and report derived secrets so that the master can mask
+        // them.
         let data = pack(&tree.data);
         let weight = weigh(origins.iter().map(|origin| &origin.value).chain([&data]))
             .map_err(Unrendered::plainly)?;
@@ -87,6 +95,8 @@ impl Templates {
         })
     }
 
+    /// Creates a renderer for the minion in `subject`, and returns it with its proxy for the
+    /// master.
     fn renderer(&mut self, subject: Subject) -> (Renderer, Arc<Remote>) {
         let (files, compiled) = self.tree(&subject.revisions);
         let remote = Arc::new(Remote::new(files, &subject));
@@ -106,12 +116,14 @@ impl Templates {
     }
 }
 
+/// Returns the location and the value with which the pillar file `source` sets `key`, or `None` if
+/// it does not set it.
 fn origin(source: &Source, key: &str) -> Option<Origin> {
-    let (place, value) = source.says(key)?;
+    let (location, value) = source.says(key)?;
     let via = source.via.iter().map(ToString::to_string).collect();
     Some(Origin {
         environment: source.environment.clone(),
-        location: place.to_string(),
+        location: location.to_string(),
         via,
         value: to_json(&value),
     })

@@ -1,5 +1,7 @@
-//! This master's shallow copy of a remote. It is a cache: what is served is copied out of it, and
-//! nothing else is replicated.
+//! This master's shallow copy of a git remote.
+//!
+//! The mirror is only a cache. The files to be served are copied from it into the master's own
+//! repository, and only these files are replicated.
 
 use super::refs::{Mapping, Refs};
 use crate::publish::{Sources, blocking, failure, invalid};
@@ -22,19 +24,22 @@ use tempfile::NamedTempFile;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
 
+/// The timeout for git commands that only read refs.
 const LIST_WITHIN: Duration = Duration::from_secs(30);
 const FETCH_WITHIN: Duration = Duration::from_secs(1800);
 
-/// How often the room on the disk is looked at while git runs.
+/// The interval between checks of the free disk space while git runs.
 const ROOM_EVERY: Duration = Duration::from_secs(1);
 
-/// Longest list of refs, in bytes.
+/// The maximum size of git's output, in bytes. This limits the list of refs.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
-/// After so many fetches the copy is made anew, which is its only clean-up.
+/// The number of fetches after which a mirror is deleted and created again. Nothing else removes
+/// its old objects.
 const FETCHES_MAX: u32 = 100;
 
-/// Never asks, never trusts an unknown host, and offers no key but the configured one.
+/// The ssh command that git uses. It never prompts, never trusts an unknown host, and offers only
+/// the configured key.
 const SSH: &str = "ssh -o BatchMode=yes -o StrictHostKeyChecking=yes -o IdentitiesOnly=yes -o \
                    ConnectTimeout=20 -o ServerAliveInterval=20 -o \
                    \"UserKnownHostsFile=${KNOWN_HOSTS:-none}\" -o \
@@ -43,30 +48,38 @@ const SSH: &str = "ssh -o BatchMode=yes -o StrictHostKeyChecking=yes -o Identiti
 const PROXY_VARIABLES: [&str; 5] =
     ["http_proxy", "https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY"];
 
+/// A local, shallow git repository that caches one remote.
 pub(super) struct Mirror {
     pub(super) remote: Remote,
     tree: TreeKind,
     repository: Arc<GitRepository>,
     credentials: Arc<Credentials>,
-    /// `None` while the copy may hold the locks of a git that was killed.
+    /// The number of fetches since the mirror was created. `None` if the mirror may contain lock
+    /// files of a killed git process, in which case it is recreated before its next use.
     fetches: Option<u32>,
 }
 
-/// A ref of a remote as a layer in this master's own repository.
+/// A ref that was fetched from a remote and stored as a layer (a commit with only the files to
+/// serve) in this master's own repository.
 pub(super) struct Fetched {
+    /// The remote's commit.
     pub(super) commit: ObjectId,
+    /// The commit of the layer that was made from it.
     pub(super) layer: ObjectId,
+    /// The subject line of the remote's commit.
     pub(super) subject: String,
+    /// Warnings from importing the commit.
     pub(super) notes: Vec<String>,
 }
 
-/// A git whose helpers, such as ssh, end with it.
+/// A git process that leads its own process group. Dropping it kills the whole group, including
+/// helpers such as ssh.
 struct ProcessGroup(Child);
 
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
         if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
-            // It fails only if all of them have ended.
+            // This fails only if all processes of the group have already exited.
             let _ = kill_process_group(leader, Signal::KILL);
         }
     }
@@ -88,6 +101,7 @@ impl Mirror {
         }
     }
 
+    /// Lists the branches and tags of the remote with `git ls-remote`.
     pub(super) async fn list(&mut self, sources: &Sources) -> Result<Refs, ApiError> {
         self.prepare().await?;
         let arguments =
@@ -95,7 +109,8 @@ impl Mirror {
         Ok(Refs::parse(&self.run(sources, &arguments, LIST_WITHIN).await?))
     }
 
-    /// Fetches `reference`, and copies what `mapping` serves of it into this master's repository.
+    /// Fetches `reference` from the remote, and copies the directory that `mapping` selects into
+    /// this master's repository as a layer.
     pub(super) async fn fetch(
         &mut self,
         sources: &Sources,
@@ -103,6 +118,8 @@ impl Mirror {
         mapping: &Mapping,
     ) -> Result<Fetched, ApiError> {
         self.prepare().await?;
+
+        // The count stays `None` if git fails or is cancelled, so the mirror is then recreated.
         let fetches = self.fetches.take();
 
         let refspec = format!("+{reference}:{reference}");
@@ -126,14 +143,18 @@ impl Mirror {
         let mapping = mapping.clone();
         self.fetches = fetches.map(|count| count + 1);
 
+        // Build the layer in the mirror. The permit to walk a tree moves into the blocking task,
+        // which keeps running if this future is cancelled.
         let mirror: Arc<dyn Repository> = self.repository.clone();
-        let turn = sources.turn_to_walk(None).await?;
+        let permit = sources.turn_to_walk(None).await?;
         let (fetched, ids) =
-            blocking(move || import(&mirror, commit, &mapping).inspect(|_| drop(turn))).await?;
+            blocking(move || import(&mirror, commit, &mapping).inspect(|_| drop(permit))).await?;
         self.copy_out(sources, ids).await?;
         Ok(fetched)
     }
 
+    /// Copies those of the objects `ids` that the master's repository lacks from the mirror into
+    /// it. Fails if there is not enough space for them.
     async fn copy_out(&self, sources: &Sources, ids: Vec<ObjectId>) -> Result<(), ApiError> {
         let missing = sources.with(self.tree, move |repository| repository.missing(&ids)).await?;
         if missing.is_empty() {
@@ -151,6 +172,8 @@ impl Mirror {
         sources.with(self.tree, move |repository| repository.unpack(&mut pack)).await
     }
 
+    /// Recreates the mirror if it is missing, may hold stale locks, or has reached `FETCHES_MAX`
+    /// fetches.
     async fn prepare(&mut self) -> Result<(), ApiError> {
         if self.fetches.is_none_or(|count| count >= FETCHES_MAX) || !self.repository.path().exists()
         {
@@ -161,8 +184,10 @@ impl Mirror {
         Ok(())
     }
 
-    /// A repository on this machine belongs to another user than the master's, which git takes only
-    /// if it is told to.
+    /// Returns the `--upload-pack` option for this remote.
+    ///
+    /// A repository on this machine belongs to a different user than the master. Git reads such a
+    /// repository only if `safe.directory` allows it.
     fn upload_pack(&self) -> &'static str {
         let is_local = self.remote.url.starts_with('/') || self.remote.url.starts_with("file://");
         if is_local {
@@ -172,39 +197,48 @@ impl Mirror {
         }
     }
 
+    /// Runs git in the mirror with the remote's credentials, and returns its standard output.
+    ///
+    /// Fails if git fails, prints too much, runs longer than `timeout`, or fills the disk.
     async fn run(
         &self,
         sources: &Sources,
         arguments: &[&str],
-        within: Duration,
+        timeout: Duration,
     ) -> Result<String, ApiError> {
         let mut command = Command::from(self.repository.command(arguments));
-        let _files = self.authenticate(sources, &mut command)?;
+        let _credential_files = self.authenticate(sources, &mut command)?;
         command
             .envs(PROXY_VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
         command.envs([("GIT_ALLOW_PROTOCOL", "file:git:http:https:ssh"), ("GIT_SSH_COMMAND", SSH)]);
         command.envs([("GIT_HTTP_LOW_SPEED_LIMIT", "1"), ("GIT_HTTP_LOW_SPEED_TIME", "120")]);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
+
+        // Read both pipes at once, so that git never blocks on a full pipe.
         let mut git = ProcessGroup(
             command.spawn().map_err(|error| invalid(format!("cannot start git: {error}")))?,
         );
-        let ended = async {
+        let finished = async {
             let (output, errors) =
                 tokio::join!(read(git.0.stdout.take()), read(git.0.stderr.take()));
             (git.0.wait().await, output, errors)
         };
 
         tokio::select! {
-            (status, output, errors) = ended => {
-                let is_whole = status.map_err(failure)?.success() && (output.len() as u64) < OUTPUT_BYTES_MAX;
-                if is_whole { Ok(output) } else { Err(invalid(explain(&errors))) }
+            (status, output, errors) = finished => {
+                let is_complete =
+                    status.map_err(failure)?.success() && (output.len() as u64) < OUTPUT_BYTES_MAX;
+                if is_complete { Ok(output) } else { Err(invalid(explain(&errors))) }
             }
             Err(full) = self.watch_room(sources) => Err(full),
-            () = tokio::time::sleep(within) => Err(invalid(explain(&format!("no answer within {} s", within.as_secs())))),
+            () = tokio::time::sleep(timeout) => {
+                Err(invalid(explain(&format!("no answer within {} s", timeout.as_secs()))))
+            }
         }
     }
 
-    /// Fails once the disk is down to its reserve: a remote can send without end.
+    /// Polls the free disk space, and returns an error once only the reserve is left. Never returns
+    /// `Ok`. This stops a remote that sends data without end.
     async fn watch_room(&self, sources: &Sources) -> Result<(), ApiError> {
         loop {
             tokio::time::sleep(ROOM_EVERY).await;
@@ -212,8 +246,10 @@ impl Mirror {
         }
     }
 
-    /// Hands credentials to git by its environment and in private files, never by arguments, which
-    /// every user can read.
+    /// Passes the remote's credentials to git through environment variables and private files.
+    /// Arguments are never used, because every user of the machine can read them.
+    ///
+    /// Returns the temporary files, which the caller must keep until git has exited.
     fn authenticate(
         &self,
         sources: &Sources,
@@ -248,13 +284,15 @@ impl Mirror {
         command.envs(options.ca_file.as_ref().map(|file| ("GIT_SSL_CAINFO", file)));
         command.envs((options.ssl_verify == Some(false)).then_some(("GIT_SSL_NO_VERIFY", "1")));
 
+        // ssh reads the private key and the known hosts from files.
         let key = options.privkey_secret.as_ref().map(secret).transpose()?;
         let mut files = Vec::new();
         for (variable, content) in
             [("IDENTITY", key.as_deref()), ("KNOWN_HOSTS", options.known_hosts.as_ref())]
         {
             let Some(content) = content else { continue };
-            // In the copy, which no link may reach and the next process wipes.
+            // The file goes into the mirror's directory. No symbolic link may reach that directory,
+            // and the next master process wipes it.
             let mut file = NamedTempFile::new_in(self.repository.path()).map_err(failure)?;
             writeln!(file, "{}", content.trim_end()).map_err(failure)?;
             command.env(variable, file.path());
@@ -265,7 +303,8 @@ impl Mirror {
     }
 }
 
-/// Makes the layer in the mirror, and lists its objects.
+/// Builds the layer for `commit` inside the mirror. Returns the layer and the ids of all git
+/// objects that it consists of.
 fn import(
     mirror: &Arc<dyn Repository>,
     commit: ObjectId,
@@ -283,16 +322,18 @@ fn import(
     ))
 }
 
+/// Reads up to `OUTPUT_BYTES_MAX` bytes from a pipe of git, as text.
 async fn read(pipe: Option<impl AsyncRead + Unpin>) -> String {
     let mut bytes = Vec::new();
     if let Some(pipe) = pipe {
-        // A pipe that breaks makes git fail.
+        // A read error can be ignored, because a broken pipe makes git itself fail.
         let _ = pipe.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).await;
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// What git said, with a remedy.
+/// Builds an error message from the first lines of git's standard error, followed by advice on how
+/// to fix the problem.
 fn explain(errors: &str) -> String {
     let remedies = [
         (
@@ -309,9 +350,9 @@ fn explain(errors: &str) -> String {
         ),
     ];
 
-    let known = remedies.into_iter().find(|(words, _)| errors.contains(words));
-    let said: Vec<_> =
+    let known = remedies.into_iter().find(|(symptom, _)| errors.contains(symptom));
+    let first_lines: Vec<_> =
         errors.lines().map(str::trim).take_while(|line| !line.is_empty()).take(3).collect();
     let remedy = known.map_or("check its URL and the network", |(_, remedy)| remedy);
-    format!("git failed ({:.300}); {remedy}", said.join(" ").replace(char::is_control, " "))
+    format!("git failed ({:.300}); {remedy}", first_lines.join(" ").replace(char::is_control, " "))
 }

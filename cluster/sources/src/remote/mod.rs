@@ -1,9 +1,14 @@
-//! `gitfs_remotes` and `git_pillar`.
+//! Publishes the files of git remotes: `gitfs_remotes` and `git_pillar`.
 //!
-//! **Invariants.** The truth is read before the remotes are, so a slow round never replaces what a
-//! later one published. A remote that fails keeps its former layer; if it has none, its environment
-//! waits rather than appear without it. A layer that this master has no remote for is dropped only
-//! if all masters have the same remotes.
+//! In each round, the master lists the refs of every remote and fetches those that have moved. Each
+//! fetched ref becomes a layer, which holds the files that this remote gives to one environment.
+//!
+//! A round reads the replicated state before it reads the remotes, so a slow round never replaces
+//! what a later round has published.
+//!
+//! A remote that fails keeps its previous layer. If it has none, its environment is not published,
+//! because it would be incomplete. A layer that matches no remote of this master is dropped only if
+//! all masters are configured with the same remotes.
 
 mod mirror;
 mod refs;
@@ -21,18 +26,20 @@ use std::sync::Arc;
 
 const KIND: SourceKind = SourceKind::Remote;
 
-/// The remotes of one tree.
+/// The configured git remotes of one tree (state files or pillar), with their local mirrors.
 pub(crate) struct Remotes {
     pub(crate) tree: TreeKind,
-    /// Whether anything went wrong in the last round.
+    /// Whether the last round of updates had an error.
     pub(crate) has_failed: bool,
     mirrors: Vec<Mirror>,
 }
 
-/// What a remote has, and the environments that follow from it.
+/// The result of listing a remote: its refs, and the environments that it may serve.
 type Listed = Result<(Refs, BTreeSet<Environment>), ApiError>;
 
 impl Remotes {
+    /// Creates a mirror for each remote of `tree`. Also records a digest of their configuration,
+    /// which masters compare with each other.
     pub(crate) fn new(sources: &Sources, tree: TreeKind, credentials: &Arc<Credentials>) -> Self {
         let dir = sources.data_dir.join(Repositories::DIR).join("remotes");
         let mirror = |(index, remote)| {
@@ -51,17 +58,20 @@ impl Remotes {
         Self { tree, has_failed: false, mirrors }
     }
 
-    /// Their key in the configuration.
+    /// Returns the configuration key that lists these remotes.
     pub(crate) fn key(&self) -> &'static str {
         if self.tree == TreeKind::Files { "gitfs_remotes" } else { "git_pillar" }
     }
 
-    /// Asks every remote, and publishes each environment that changed. Gives what went wrong.
+    /// Lists the refs of every remote and publishes each environment that has changed. Returns all
+    /// errors of the round.
     pub(crate) async fn update(&mut self, sources: &Sources) -> Vec<ApiError> {
         if let Err(failure) = sources.confirm().await {
             return vec![failure];
         }
 
+        // Note each environment's published layers before contacting any remote. Publishing fails
+        // if another round has replaced them in the meantime.
         let tree = self.tree;
         let records = sources
             .consensus()
@@ -73,20 +83,23 @@ impl Remotes {
         let mut seen: BTreeMap<_, _> = records
             .map(|record| (record.name.clone(), sources.of_kind(tree, &record.name, KIND)))
             .collect();
-        let mut listed = Vec::new();
+
+        // List the remotes, and add the environments that are new.
+        let mut listings = Vec::new();
         let mut failures = Vec::new();
         for mirror in &mut self.mirrors {
-            let answer =
+            let listing =
                 list(mirror, sources).await.map_err(|failure| about(&mirror.remote.url, failure));
-            for environment in answer.iter().flat_map(|(_, environments)| environments) {
+            for environment in listing.iter().flat_map(|(_, environments)| environments) {
                 seen.entry(environment.clone()).or_default();
             }
-            failures.extend(answer.as_ref().err().cloned());
-            listed.push(answer);
+            failures.extend(listing.as_ref().err().cloned());
+            listings.push(listing);
         }
 
+        // Build and publish one change per environment.
         for (environment, seen) in seen {
-            let layers = Vec::new();
+            let no_layers = Vec::new();
             let subject = "the remotes changed".into();
             let notes = Vec::new();
             let change = Change {
@@ -94,31 +107,40 @@ impl Remotes {
                 environment,
                 kind: KIND,
                 seen,
-                sources: layers,
+                sources: no_layers,
                 subject,
                 forced: false,
                 actor: None,
                 notes,
             };
-            failures.extend(self.update_environment(sources, &listed, change).await);
+            failures.extend(self.update_environment(sources, &listings, change).await);
         }
 
         failures
     }
 
+    /// Builds the layers of one environment from all remotes, and publishes them if they have
+    /// changed. Returns the errors that occurred.
+    ///
+    /// `listings` has one entry per mirror. `change` arrives with the published layers in `seen`
+    /// and no new layers yet.
     async fn update_environment(
         &mut self,
         sources: &Sources,
-        listed: &[Listed],
+        listings: &[Listed],
         mut change: Change,
     ) -> Vec<ApiError> {
         let _writing = sources.files.writing(self.tree).await;
         let environment = change.environment.clone();
         let mut failures = Vec::new();
+
+        // If no reachable master holds the current revision, its layers must be fetched again.
         let is_lost = !change.seen.is_empty() && sources.is_lost(self.tree, &environment).await;
 
-        let unknown = self.unknown_layer(&change);
-        if let Some(name) = &unknown
+        // A layer from a remote that this master lacks may come from another master's
+        // configuration. Dropping it is safe only if all masters have the same remotes.
+        let unknown_layer = self.unknown_layer(&change);
+        if let Some(name) = &unknown_layer
             && !sources.files.have_same_remotes(self.tree).await
         {
             return vec![invalid(format!(
@@ -127,13 +149,17 @@ impl Remotes {
             ))];
         }
 
-        let is_settled = !change.seen.is_empty() && unknown.is_none() && !is_lost;
-        for (index, (mirror, listed)) in self.mirrors.iter_mut().zip(listed).enumerate() {
+        // Collect each remote's layer. `is_settled` means that the published layers are intact and
+        // all come from this master's remotes.
+        let is_settled = !change.seen.is_empty() && unknown_layer.is_none() && !is_lost;
+        for (index, (mirror, listing)) in self.mirrors.iter_mut().zip(listings).enumerate() {
             let Some(mapping) = Mapping::of(&mirror.remote, &environment) else { continue };
             let rank = sources.config.rank(self.tree, KIND, index);
-            let former = change.seen.iter().find(|source| source.name == mapping.name && !is_lost);
-            let former = former.map(|source| Source { rank, ..source.clone() });
-            let fetched = match step(listed, &environment, &mapping, former.as_ref(), is_settled) {
+            let previous =
+                change.seen.iter().find(|source| source.name == mapping.name && !is_lost);
+            let previous = previous.map(|source| Source { rank, ..source.clone() });
+            let fetched = match step(listing, &environment, &mapping, previous.as_ref(), is_settled)
+            {
                 Step::Drop => continue,
                 Step::Wait => return failures,
                 Step::Keep => None,
@@ -144,8 +170,10 @@ impl Remotes {
                 Step::Fetch(reference) => Some(mirror.fetch(sources, &reference, &mapping).await),
             };
 
+            // Use the new layer, or else the previous one. A failed fetch without a previous layer
+            // leaves the environment unpublished.
             match fetched {
-                None => change.sources.extend(former),
+                None => change.sources.extend(previous),
                 Some(Ok(Fetched { commit, layer, subject, notes })) => {
                     change.sources.push(Source {
                         kind: KIND,
@@ -162,18 +190,19 @@ impl Remotes {
                 Some(Err(failure)) => {
                     failures
                         .push(about(&format!("{} for {environment}", mirror.remote.url), failure));
-                    let Some(former) = former else { return failures };
-                    change.sources.push(former);
+                    let Some(previous) = previous else { return failures };
+                    change.sources.push(previous);
                 }
             }
         }
 
         if change.sources != change.seen || is_lost {
             match sources.publish(change).await {
-                Ok(pushed) => pushed
-                    .warnings
-                    .iter()
-                    .for_each(|warning| tracing::warn!("{}: {warning}", self.key())),
+                Ok(pushed) => {
+                    for warning in &pushed.warnings {
+                        tracing::warn!("{}: {warning}", self.key());
+                    }
+                }
                 Err(failure) => failures.push(about(environment.as_str(), failure)),
             }
         }
@@ -181,7 +210,8 @@ impl Remotes {
         failures
     }
 
-    /// The name of a layer in the truth that none of this master's remotes would give.
+    /// Returns the name of a published layer that none of this master's remotes would produce, if
+    /// there is such a layer.
     fn unknown_layer(&self, change: &Change) -> Option<String> {
         let mappings = self
             .mirrors
@@ -192,31 +222,36 @@ impl Remotes {
     }
 }
 
-/// What to do about one remote in one environment.
+/// The action to take for one remote in one environment.
 enum Step {
-    /// It does not serve it.
+    /// The remote does not serve the environment, so it gets no layer.
     Drop,
-    /// It stays as it is.
+    /// The remote keeps its previous layer, if it has one.
     Keep,
-    /// It is away, and the environment would be incomplete without it.
+    /// The remote is unreachable, and the environment would be incomplete without it.
     Wait,
-    /// A ref that has to be there is not.
+    /// A required branch or tag is missing on the remote.
     Absent,
-    /// This ref has moved.
+    /// The ref with this name is new or has moved, and must be fetched.
     Fetch(String),
 }
 
-/// In an environment that `is_settled`, a remote without a former layer is known not to serve it.
+/// Decides what to do with one remote's layer in `environment`. `previous` is the remote's
+/// published layer, if any.
+///
+/// `is_settled` means that the environment was published before with this master's remotes. A
+/// remote without a previous layer is then known not to serve it, so there is no need to wait for
+/// that remote while it is unreachable.
 fn step(
-    listed: &Listed,
+    listing: &Listed,
     environment: &Environment,
     mapping: &Mapping,
-    former: Option<&Source>,
+    previous: Option<&Source>,
     is_settled: bool,
 ) -> Step {
     let is_base = *environment == Environment::base();
-    let Ok((refs, environments)) = listed else {
-        return if former.is_none() && (!is_settled || mapping.is_explicit) {
+    let Ok((refs, environments)) = listing else {
+        return if previous.is_none() && (!is_settled || mapping.is_explicit) {
             Step::Wait
         } else {
             Step::Keep
@@ -224,15 +259,17 @@ fn step(
     };
 
     match refs.find(mapping).filter(|_| environments.contains(environment)) {
-        Some((_, commit)) if former.is_some_and(|former| former.commit == Some(commit)) => {
+        Some((_, commit)) if previous.is_some_and(|previous| previous.commit == Some(commit)) => {
             Step::Keep
         }
         Some((reference, _)) => Step::Fetch(reference),
-        None if mapping.is_explicit || (is_base && former.is_some()) => Step::Absent,
+        None if mapping.is_explicit || (is_base && previous.is_some()) => Step::Absent,
         None => Step::Drop,
     }
 }
 
+/// Lists the refs of a remote and the environments that its options let it serve. Fails if there
+/// are more than `ENVIRONMENTS_MAX` environments.
 async fn list(mirror: &mut Mirror, sources: &Sources) -> Listed {
     let refs = mirror.list(sources).await?;
     let mut environments = refs.environments(&mirror.remote);
@@ -245,6 +282,7 @@ async fn list(mirror: &mut Mirror, sources: &Sources) -> Listed {
     Ok((refs, environments))
 }
 
+/// Prefixes the message of `failure` with `subject`.
 fn about(subject: &str, failure: ApiError) -> ApiError {
     ApiError { message: format!("{subject}: {}", failure.message), ..failure }
 }

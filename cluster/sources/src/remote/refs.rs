@@ -1,29 +1,36 @@
-//! Which ref of a remote serves which environment.
+//! Maps the branches and tags of a git remote to Salt environments, following the remote's gitfs
+//! options.
 
 use saltern_config::sources::{RefType, Remote};
 use saltern_wire::files::{Environment, ObjectId};
 use saltern_wire::target::Glob;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The branches and tags of a remote, by their whole names, with their commits.
+/// The branches and tags of a remote: a map from full ref name (`refs/heads/main`) to commit.
 pub(super) struct Refs(BTreeMap<String, ObjectId>);
 
-/// What a remote gives to one environment.
+/// The rule for serving one environment from one remote: which ref to use, and which directory of
+/// it.
 #[derive(Clone)]
 pub(super) struct Mapping {
-    /// The name of the source. It differs whenever the same commit would give another layer.
+    /// The name under which the remote's files are published. It includes the configured ref, root
+    /// and mountpoint, so it changes whenever the same commit would produce different files.
     pub(super) name: String,
+    /// The directory of the repository that is served. Empty for the whole repository.
     pub(super) root: String,
+    /// The path below `salt://` at which the files appear.
     pub(super) mountpoint: String,
-    /// The names that its branch or tag may have; the first that exists counts.
+    /// The possible names of the branch or tag. The first that exists is used.
     pub(super) candidates: Vec<String>,
-    /// Whether the configuration names it, so that its absence is a mistake.
+    /// Whether the configuration names the ref explicitly. If so, a missing ref is an error.
     pub(super) is_explicit: bool,
 }
 
 impl Refs {
-    /// Reads what `git ls-remote` prints. The commit of an annotated tag follows the tag, and
-    /// replaces it.
+    /// Parses the output of `git ls-remote`.
+    ///
+    /// An annotated tag is listed twice: first the tag object, then its commit. The commit replaces
+    /// the tag object.
     pub(super) fn parse(text: &str) -> Self {
         let pairs = text.lines().filter_map(|line| line.split_once('\t'));
         Self(
@@ -35,35 +42,44 @@ impl Refs {
         )
     }
 
-    /// The environments that `remote` may serve. Refs whose names fit no environment, such as
-    /// `feature/x`, give none.
+    /// Returns the environments that `remote` may serve: `base`, those named in its `saltenv`
+    /// option, and one for each remaining ref. A ref whose name is not a valid environment name,
+    /// such as `feature/x`, is skipped.
     pub(super) fn environments(&self, remote: &Remote) -> BTreeSet<Environment> {
         let types = remote.options.ref_types.as_deref().unwrap_or(&[RefType::Branch]);
         let prefixes = types
             .iter()
             .map(|kind| if *kind == RefType::Branch { "refs/heads/" } else { "refs/tags/" });
-        let named = || remote.options.saltenv.keys().cloned().chain([Environment::base()]);
-        let taken: Vec<_> = named()
+
+        // A ref that serves `base` or a configured environment does not also become an environment
+        // of its own.
+        let configured = || remote.options.saltenv.keys().cloned().chain([Environment::base()]);
+        let used_refs: Vec<_> = configured()
             .filter_map(|name| Some(self.find(&Mapping::unfiltered(remote, &name))?.0))
             .collect();
-        let free = || self.0.keys().filter(|name| !taken.contains(name));
-        let names =
-            prefixes.flat_map(|prefix| free().filter_map(move |name| name.strip_prefix(prefix)));
-        names.filter_map(|name| name.parse().ok()).chain(named()).collect()
+        let unused_refs = || self.0.keys().filter(|name| !used_refs.contains(name));
+        let names = prefixes
+            .flat_map(|prefix| unused_refs().filter_map(move |name| name.strip_prefix(prefix)));
+        names.filter_map(|name| name.parse().ok()).chain(configured()).collect()
     }
 
-    /// The whole name and the commit of the ref of `mapping`.
+    /// Returns the full name and the commit of the first candidate ref of `mapping` that exists.
+    /// Branches take precedence over tags.
     pub(super) fn find(&self, mapping: &Mapping) -> Option<(String, ObjectId)> {
-        let whole = |kind| mapping.candidates.iter().map(move |name| format!("refs/{kind}/{name}"));
-        whole("heads").chain(whole("tags")).find_map(|name| self.0.get(&name).map(|id| (name, *id)))
+        let full_names =
+            |kind| mapping.candidates.iter().map(move |name| format!("refs/{kind}/{name}"));
+        full_names("heads")
+            .chain(full_names("tags"))
+            .find_map(|name| self.0.get(&name).map(|id| (name, *id)))
     }
 }
 
 impl Mapping {
-    /// `None` if the options of `remote` keep it out of `environment`.
+    /// Returns the mapping of `remote` for `environment`, or `None` if the remote's options
+    /// (whitelist, blacklist, `disable_saltenv_mapping`) exclude the environment.
     pub(super) fn of(remote: &Remote, environment: &Environment) -> Option<Self> {
         let options = &remote.options;
-        let fits = |globs: &Vec<String>| {
+        let matches_any = |globs: &Vec<String>| {
             globs.iter().any(|glob| Glob::new(glob).matches(environment.as_str()))
         };
         let is_named =
@@ -72,25 +88,31 @@ impl Mapping {
             && options
                 .saltenv_whitelist
                 .as_ref()
-                .is_none_or(|globs| globs.is_empty() || fits(globs))
-            && !options.saltenv_blacklist.as_ref().is_some_and(fits);
+                .is_none_or(|globs| globs.is_empty() || matches_any(globs))
+            && !options.saltenv_blacklist.as_ref().is_some_and(matches_any);
         is_served.then(|| Self::unfiltered(remote, environment))
     }
 
+    /// Returns the mapping of `remote` for `environment`, even if the remote's options exclude that
+    /// environment.
     fn unfiltered(remote: &Remote, environment: &Environment) -> Self {
         let options = &remote.options;
         let is_base = *environment == Environment::base();
-        let own = options.saltenv.get(environment).cloned().unwrap_or_default();
-        let root = own.root.or(options.root.clone()).unwrap_or_default();
-        let mountpoint = own
+
+        // The options for this environment override those of the remote.
+        let overrides = options.saltenv.get(environment).cloned().unwrap_or_default();
+        let root = overrides.root.or(options.root.clone()).unwrap_or_default();
+        let mountpoint = overrides
             .mountpoint
             .or(options.mountpoint.clone())
             .unwrap_or_default()
             .replace("salt://", "");
-        let explicit = own.reference.or(options.base.clone().filter(|_| is_base));
+        let explicit_ref = overrides.reference.or(options.base.clone().filter(|_| is_base));
+
+        // The name includes every option that affects the files served.
         let mut name = options.name.as_ref().unwrap_or(&remote.url).clone();
         let details = [
-            ("ref", explicit.as_deref().unwrap_or_default()),
+            ("ref", explicit_ref.as_deref().unwrap_or_default()),
             ("root", &root),
             ("mountpoint", &mountpoint),
         ];
@@ -102,12 +124,12 @@ impl Mapping {
                 .map(|(key, value)| format!(" {key}={value}")),
         );
 
-        let candidates = match &explicit {
+        let candidates = match &explicit_ref {
             Some(reference) => vec![reference.clone()],
             None if is_base => vec!["master".into(), "main".into()],
             None => vec![environment.to_string()],
         };
-        Self { name, root, mountpoint, candidates, is_explicit: explicit.is_some() }
+        Self { name, root, mountpoint, candidates, is_explicit: explicit_ref.is_some() }
     }
 }
 
@@ -119,7 +141,7 @@ mod tests {
 
     const URL: &str = "https://git.test/salt";
 
-    /// Returns an item of `gitfs_remotes` with a list of options, as Salt writes it.
+    /// Builds a `gitfs_remotes` entry from a list of options in Salt's format.
     fn remote(options: Value) -> Remote {
         let entry: RemoteEntry = serde_json::from_value(json!({URL: options})).unwrap();
         entry.for_files(RemoteOptions::default()).unwrap()

@@ -1,5 +1,7 @@
-//! `git clone` and `git fetch`: `git upload-pack` on a temporary repository that has the truth's
-//! branches and borrows the objects.
+//! Serves `git clone` and `git fetch`.
+//!
+//! Each request runs `git upload-pack` on a temporary repository. That repository contains only the
+//! branches of the replicated state, and reads its objects from the master's repository.
 
 use super::{BASE_BRANCHES, Service, branches};
 use crate::publish::{Pusher, Sources, failure, git, invalid};
@@ -20,18 +22,22 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::Sleep;
 
-/// Longest request, in bytes: 50 for each commit that the client wants or has.
+/// The maximum size of a fetch request, in bytes. A request takes 50 bytes for each commit that the
+/// client wants or already has.
 const REQUEST_BYTES_MAX: u64 = 4 << 20;
 
-/// How long one answer may take: a full repository at 3 MB/s.
+/// The time limit for one response. It is enough to send a repository of the maximum size at 3
+/// MB/s.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2 * 3600);
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// What `git upload-pack` prints. Dropping it ends the process.
+/// The standard output of a running `git upload-pack`. Dropping it kills the process.
 struct Output {
     stdout: ChildStdout,
     deadline: Pin<Box<Sleep>>,
+    /// The process, its temporary repository and the reader's permit, which all last as long as the
+    /// response.
     _owned: (Child, TempDir, Turn),
 }
 
@@ -48,33 +54,38 @@ impl AsyncRead for Output {
     }
 }
 
-/// Answers one round of a fetch.
+/// Handles one request of a `git fetch` or `git clone`, and returns the response as a stream. The
+/// request may be compressed with gzip.
+///
+/// Fails if `reader` may not read `tree`, too many reads are running, the request cannot be read,
+/// or git cannot be started.
 pub async fn upload_pack(
     sources: &Sources,
     reader: &Pusher,
     tree: TreeKind,
     body: impl AsyncRead + Unpin,
 ) -> Result<Box<dyn AsyncRead + Send + Unpin>, ApiError> {
-    let turn = sources.turn_to_read(reader, tree).await?;
+    let permit = sources.turn_to_read(reader, tree).await?;
     let mut request = read_part(body, REQUEST_BYTES_MAX).await?;
     if request.starts_with(&GZIP_MAGIC) {
-        let packed = std::mem::take(&mut request);
-        let unpacked = flate2::read::GzDecoder::new(&packed[..])
+        let compressed = std::mem::take(&mut request);
+        let decompressed = flate2::read::GzDecoder::new(&compressed[..])
             .take(REQUEST_BYTES_MAX)
             .read_to_end(&mut request);
-        unpacked.map_err(|error| invalid(format!("the request is not gzip: {error}")))?;
+        decompressed.map_err(|error| invalid(format!("the request is not gzip: {error}")))?;
     }
-    Ok(Box::new(start(sources, tree, turn, &[], &request).await?))
+    Ok(Box::new(start(sources, tree, permit, &[], &request).await?))
 }
 
+/// Returns the list of refs that `git upload-pack` advertises to a client that wants to fetch.
 pub(super) async fn advertise(
     sources: &Sources,
     reader: &Pusher,
     tree: TreeKind,
 ) -> Result<Vec<u8>, ApiError> {
-    let turn = sources.turn_to_read(reader, tree).await?;
+    let permit = sources.turn_to_read(reader, tree).await?;
     let mut refs = Vec::new();
-    start(sources, tree, turn, &["--advertise-refs"], &[])
+    start(sources, tree, permit, &["--advertise-refs"], &[])
         .await?
         .read_to_end(&mut refs)
         .await
@@ -82,10 +93,12 @@ pub(super) async fn advertise(
     Ok(refs)
 }
 
+/// Starts `git upload-pack` with `options` on a temporary repository that has the pushed branches
+/// of `tree`. The process reads `request` as its input.
 async fn start(
     sources: &Sources,
     tree: TreeKind,
-    turn: Turn,
+    permit: Turn,
     options: &[&str],
     request: &[u8],
 ) -> Result<Output, ApiError> {
@@ -97,6 +110,7 @@ async fn start(
         "--strict",
     ]));
 
+    // The temporary repository has no objects, so git reads those of the master's repository.
     if !branches.is_empty() {
         command.env(
             "GIT_OBJECT_DIRECTORY",
@@ -110,11 +124,12 @@ async fn start(
     Ok(Output {
         stdout,
         deadline: Box::pin(tokio::time::sleep(ANSWER_WITHIN)),
-        _owned: (child, dir, turn),
+        _owned: (child, dir, permit),
     })
 }
 
-/// A repository with nothing but `branches`, and `request` as a file.
+/// Creates a temporary git repository that contains only the refs `branches`. Returns its
+/// directory, and an open file with the content of `request`.
 fn lay_out(branches: &BTreeMap<String, ObjectId>, request: &[u8]) -> io::Result<(TempDir, File)> {
     let dir = TempDir::with_prefix("saltern-refs-")?;
     let path = |name| dir.path().join(name);

@@ -1,7 +1,8 @@
-//! Git's smart HTTP (gitprotocol-http(5)): `git push` and `git clone` with any master.
+//! Git's smart HTTP protocol (gitprotocol-http(5)), which lets users `git push` to any master and
+//! `git clone` from it.
 //!
-//! `main`, `master` and `base` are the environment `base`; any other branch is the environment of
-//! its name.
+//! The branches `main`, `master` and `base` map to the environment `base`. Any other branch maps to
+//! the environment of the same name.
 
 mod clone;
 pub mod protocol;
@@ -16,9 +17,10 @@ use saltern_wire::environment::SourceKind;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use std::collections::BTreeMap;
 
+/// The branch names that map to the environment `base`.
 const BASE_BRANCHES: [&str; 3] = ["main", "master", "base"];
 
-/// What a git client asks for.
+/// The service that a git client requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
 pub enum Service {
     /// A push.
@@ -30,7 +32,7 @@ pub enum Service {
 }
 
 impl Service {
-    /// Its name in paths and media types.
+    /// Returns the name of the service as it appears in URLs and media types.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::ReceivePack => "git-receive-pack",
@@ -39,7 +41,11 @@ impl Service {
     }
 }
 
-/// The answer to `info/refs`.
+/// Builds the response to `GET info/refs`, which lists the pushed branches of `tree` for a git
+/// client.
+///
+/// Fails with `Forbidden` if `pusher` may not use `service` on this tree. Also fails if this master
+/// cannot confirm its state with a majority or cannot read the branches.
 pub async fn advertise(
     sources: &Sources,
     pusher: &Pusher,
@@ -62,6 +68,8 @@ pub async fn advertise(
     .concat())
 }
 
+/// Fails with `Forbidden` unless `pusher` may push to at least one environment of `tree`. A refusal
+/// is written to the audit log.
 async fn require_any_right(
     sources: &Sources,
     pusher: &Pusher,
@@ -74,8 +82,10 @@ async fn require_any_right(
     }
 }
 
-/// The pushed branches as a majority knows them. One that all masters have lost is left out, so
-/// that a push brings it back.
+/// Returns the commit of each pushed branch of `tree`, after catching up with the leader.
+///
+/// A branch whose files all masters have lost is left out, so that the next `git push` uploads it
+/// again.
 async fn branches(
     sources: &Sources,
     tree: TreeKind,
@@ -83,9 +93,8 @@ async fn branches(
 ) -> Result<BTreeMap<String, ObjectId>, ApiError> {
     sources.confirm().await?;
     let mut branches = BTreeMap::new();
-    for record in
-        sources.consensus().tables().environments().into_iter().filter(|record| record.tree == tree)
-    {
+    let records = sources.consensus().tables().environments();
+    for record in records.into_iter().filter(|record| record.tree == tree) {
         let pushed =
             record.current.sources.into_iter().find(|source| source.kind == SourceKind::Push);
         if let Some((name, commit)) = pushed.and_then(|source| Some((source.name, source.commit?)))
@@ -93,7 +102,8 @@ async fn branches(
         {
             match sources.files.require(tree, record.current.commit).await {
                 Ok(()) => _ = branches.insert(name, commit),
-                // A branch that is still on its way here holds up no push to another one.
+                // A branch that has not been replicated to this master yet must not block a push to
+                // another branch.
                 Err(_) if service == Service::ReceivePack => {}
                 Err(unavailable) => return Err(unavailable.into()),
             }

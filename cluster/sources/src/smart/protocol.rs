@@ -1,47 +1,55 @@
-//! The lines of git's protocol, version 0 (gitprotocol-pack(5)): four hexadecimal digits of length,
-//! then the data.
+//! Parses and writes the messages of a `git push`, in version 0 of git's protocol
+//! (gitprotocol-pack(5)).
+//!
+//! A message is a list of packet lines. Each line has its length as four hexadecimal digits,
+//! followed by its data.
 
 use saltern_wire::files::ObjectId;
 use std::collections::BTreeMap;
 
-/// Ends a list of lines.
+/// The flush packet, which ends a list of packet lines.
 pub(super) const FLUSH: &[u8] = b"0000";
 
-/// Most refs in one push.
+/// The maximum number of refs in one push.
 const UPDATES_MAX: usize = 256;
 
-/// Longest name of a ref, in bytes, and longest reason for refusing one, in characters.
+/// The maximum length of a ref's name, in bytes, and of the reason for rejecting a ref, in
+/// characters.
 const TEXT_MAX: usize = 500;
 
-/// Data of one line of a side band, in bytes.
+/// The maximum number of data bytes in one side-band packet.
 const BAND_BYTES_MAX: usize = 65_515;
 
+/// The all-zero id, which git uses for a ref that does not exist.
 const ABSENT: ObjectId = ObjectId([0; 20]);
 
-/// What a push asks for one ref.
+/// The change that a push requests for one ref.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Update {
-    /// Its whole name.
+    /// The full name of the ref, such as `refs/heads/main`.
     pub reference: String,
-    /// Where the client believes that it stands.
+    /// The commit that the client expects the ref to point to. `None` if the ref is new.
     pub old: Option<ObjectId>,
-    /// Where it is to stand; `None` deletes it.
+    /// The commit that the ref should point to. `None` deletes the ref.
     pub new: Option<ObjectId>,
 }
 
-/// What stands before the pack of a push.
+/// The commands at the start of a `git push` request, before the pack with the objects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Commands {
-    /// The refs.
+    /// The requested changes of refs.
     pub updates: Vec<Update>,
-    /// Whether the client shows messages.
+    /// Whether the client supports side bands, over which it receives messages to show to the user.
     pub has_side_band: bool,
-    /// Whether the client lacks a part of its history.
+    /// Whether the client is a shallow clone, which lacks part of its history.
     pub is_shallow: bool,
 }
 
 impl Commands {
-    /// Reads the beginning of a request, and gives the bytes behind it.
+    /// Parses the commands at the start of a push request, and returns them with the remaining
+    /// bytes.
+    ///
+    /// Returns `None` if the commands are malformed or truncated, or update more than 256 refs.
     pub fn parse(mut bytes: &[u8]) -> Option<(Self, &[u8])> {
         let mut commands = Self::default();
         while commands.updates.len() <= UPDATES_MAX {
@@ -49,15 +57,17 @@ impl Commands {
                 return Some((commands, rest));
             }
 
-            let length =
-                usize::from_str_radix(std::str::from_utf8(bytes.get(..4)?).ok()?, 16).ok()?;
-            commands
-                .take(std::str::from_utf8(bytes.get(4..length)?).ok()?.trim_end_matches('\n'))?;
+            // The length includes its own four digits.
+            let digits = std::str::from_utf8(bytes.get(..4)?).ok()?;
+            let length = usize::from_str_radix(digits, 16).ok()?;
+            let text = std::str::from_utf8(bytes.get(4..length)?).ok()?;
+            commands.take(text.trim_end_matches('\n'))?;
             bytes = &bytes[length..];
         }
         None
     }
 
+    /// Adds the command in `line`. Returns `None` if the line is malformed.
     fn take(&mut self, line: &str) -> Option<()> {
         let (command, capabilities) = line.split_once('\0').unwrap_or((line, ""));
         self.has_side_band |= capabilities.split(' ').any(|word| word == "side-band-64k");
@@ -73,28 +83,34 @@ impl Commands {
         Some(())
     }
 
-    /// The answer. For each update, `outcomes` has the text that git shows as `remote:` lines.
+    /// Encodes the response to the push.
+    ///
+    /// `outcomes` has one message per update: `Ok` if the ref was updated, `Err` if it was
+    /// rejected. Git shows these messages as `remote:` lines.
     pub fn report(&self, outcomes: &[Result<String, String>]) -> Vec<u8> {
         let mut status = line(b"unpack ok\n");
         let mut messages = String::new();
         for (Update { reference, .. }, outcome) in self.updates.iter().zip(outcomes) {
-            let verdict = match outcome {
+            let ref_status = match outcome {
                 Ok(_) => format!("ok {reference}\n"),
                 Err(_) if self.has_side_band => format!("ng {reference} see above\n"),
-                Err(why) => {
-                    format!("ng {reference} {:.TEXT_MAX$}\n", why.replace(char::is_control, " "))
+                Err(reason) => {
+                    format!("ng {reference} {:.TEXT_MAX$}\n", reason.replace(char::is_control, " "))
                 }
             };
 
-            status.extend(line(verdict.as_bytes()));
+            status.extend(line(ref_status.as_bytes()));
+
+            // Control characters are removed, because the messages go to a terminal.
             let (prefix, text) =
-                outcome.as_ref().map_or_else(|why| ("error: ", why), |text| ("", text));
+                outcome.as_ref().map_or_else(|reason| ("error: ", reason), |text| ("", text));
             messages.extend(
                 text.lines()
                     .map(|text| format!("{prefix}{}\n", text.replace(char::is_control, " "))),
             );
         }
 
+        // Band 2 carries messages for the user, and band 1 carries the status.
         status.extend(FLUSH);
         if self.has_side_band {
             [band(2, messages.as_bytes()), band(1, &status), FLUSH.into()].concat()
@@ -104,15 +120,18 @@ impl Commands {
     }
 }
 
+/// Encodes `data` as one packet line.
 pub(super) fn line(data: &[u8]) -> Vec<u8> {
     [format!("{:04x}", data.len() + 4).as_bytes(), data].concat()
 }
 
+/// Encodes `data` as packets of the side band `number`.
 fn band(number: u8, data: &[u8]) -> Vec<u8> {
     data.chunks(BAND_BYTES_MAX).flat_map(|part| line(&[&[number], part].concat())).collect()
 }
 
-/// Tells a client that wants to push where the branches stand.
+/// Encodes the list of branches and their commits for a client that wants to push. The first line
+/// also carries this server's capabilities.
 pub(super) fn advertise(branches: &BTreeMap<String, ObjectId>) -> Vec<u8> {
     let mut refs = branches.iter().map(|(name, id)| format!("{id} refs/heads/{name}"));
     let first = refs.next().unwrap_or_else(|| format!("{ABSENT} capabilities^{{}}"));
@@ -130,7 +149,7 @@ mod tests {
     const OLD: ObjectId = ObjectId([1; 20]);
     const NEW: ObjectId = ObjectId([2; 20]);
 
-    /// Returns a request of these lines, up to its flush packet.
+    /// Encodes `lines` as a request that ends with a flush packet.
     fn request(lines: &[String]) -> Vec<u8> {
         lines.iter().flat_map(|text| line(text.as_bytes())).chain(FLUSH.iter().copied()).collect()
     }
@@ -177,10 +196,10 @@ mod tests {
 
     #[test]
     fn the_number_of_refs_in_a_push_is_bounded() {
-        let of = |count| request(&vec![format!("{OLD} {NEW} refs/heads/main"); count]);
+        let push_of = |count| request(&vec![format!("{OLD} {NEW} refs/heads/main"); count]);
 
-        assert!(Commands::parse(&of(UPDATES_MAX)).is_some());
-        assert!(Commands::parse(&of(UPDATES_MAX + 1)).is_none());
+        assert!(Commands::parse(&push_of(UPDATES_MAX)).is_some());
+        assert!(Commands::parse(&push_of(UPDATES_MAX + 1)).is_none());
     }
 
     #[test]

@@ -1,4 +1,7 @@
-//! `git push`. Git checks and stores the pack; whether a branch moves is decided here and in apply.
+//! Serves `git push`.
+//!
+//! Git itself checks and stores the pack. This module decides whether a branch may move, and the
+//! state machine has the final say when it applies the log entry.
 
 use super::protocol::{Commands, Update};
 use super::{BASE_BRANCHES, require_any_right};
@@ -14,10 +17,14 @@ use std::fs::File;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// The commands of a push stand within so many bytes.
+/// The maximum size of the commands at the start of a push, in bytes.
 const COMMANDS_BYTES_MAX: u64 = 256 * 1024;
 
-/// Takes a push, and gives the answer for git. Each branch moves or is refused by itself.
+/// Handles a `git push` request and returns the response for the git client. Each branch is updated
+/// or rejected on its own, and the response reports which.
+///
+/// Fails if `pusher` may not push to any environment of `tree`, or if the commands of the request
+/// cannot be read or parsed.
 pub async fn receive_pack(
     sources: &Sources,
     pusher: &Pusher,
@@ -29,7 +36,7 @@ pub async fn receive_pack(
     let (commands, rest) =
         Commands::parse(&head).ok_or_else(|| invalid("this is no push of at most 256 refs"))?;
     if commands.updates.is_empty() {
-        // Git tries its credentials this way before it sends a large pack.
+        // Git sends an empty request to test its credentials before it sends a large pack.
         return Ok(Vec::new());
     }
 
@@ -38,6 +45,7 @@ pub async fn receive_pack(
     Ok(commands.report(&outcomes.into_iter().map(in_words).collect::<Vec<_>>()))
 }
 
+/// Converts the outcome of one ref update into the message that git shows to the user.
 fn in_words(outcome: Result<Pushed, ApiError>) -> Result<String, String> {
     match outcome {
         Ok(pushed) => Ok(pushed
@@ -53,13 +61,14 @@ fn in_words(outcome: Result<Pushed, ApiError>) -> Result<String, String> {
     }
 }
 
+/// The context of one `git push` request.
 struct Push<'a> {
     sources: &'a Sources,
     pusher: &'a Pusher,
     tree: TreeKind,
 }
 
-/// A pushed commit as a layer.
+/// A pushed commit that was converted into a layer (a commit with the files to serve).
 struct Imported {
     layer: ObjectId,
     subject: String,
@@ -69,18 +78,26 @@ struct Imported {
 }
 
 impl Push<'_> {
+    /// Receives the pack and applies each ref update. Returns one result per update.
+    ///
+    /// The outer error means that the whole push failed, for example because the pack could not be
+    /// stored.
     async fn run(
         &self,
         commands: &Commands,
         pack: impl AsyncRead + Unpin,
     ) -> Result<Vec<Result<Pushed, ApiError>>, ApiError> {
         let Self { sources, pusher, tree } = *self;
-        let _turn = sources.turn_to_push(pusher).await?;
+        let _permit = sources.turn_to_push(pusher).await?;
+
+        // Save the upload to a file before taking the write lock, because the client may be slow.
         let pack = Room::of(sources, tree, Some(&pusher.actor)).await?.spool(pack).await?;
         let _writing = sources.files.writing(tree).await;
 
-        // The client may have taken long, so the room is measured again.
-        let room = Room::of(sources, tree, Some(&pusher.actor)).await?;
+        // The upload may have taken a long time, so measure the free space again.
+        let capacity = Room::of(sources, tree, Some(&pusher.actor)).await?;
+
+        // Store the pack only if the pusher is allowed to make an update that needs it.
         let may_push = |(_, environment): (&str, Environment)| {
             pusher.grant.may_push("", tree, &environment, false).is_ok()
         };
@@ -88,7 +105,7 @@ impl Push<'_> {
             update.new.is_some() && environment_of(&update.reference).is_ok_and(may_push)
         };
         if commands.updates.iter().any(needs_pack)
-            && let Err(mut failure) = self.store(pack, &room).await
+            && let Err(mut failure) = self.store(pack, &capacity).await
         {
             if commands.is_shallow {
                 failure.message +=
@@ -99,19 +116,22 @@ impl Push<'_> {
 
         let mut outcomes = Vec::new();
         for update in &commands.updates {
-            outcomes.push(self.update(update, &room).await);
+            outcomes.push(self.update(update, &capacity).await);
         }
 
         Ok(outcomes)
     }
 
-    async fn store(&self, pack: File, room: &Room<'_>) -> Result<(), ApiError> {
+    /// Charges the size of `pack` to the pusher's quota, and stores its objects in the repository.
+    async fn store(&self, pack: File, capacity: &Room<'_>) -> Result<(), ApiError> {
         let pack = blocking(move || ForeignPack::measure(pack)).await?;
-        room.reserve(pack.stored_bytes_max())?;
+        capacity.reserve(pack.stored_bytes_max())?;
         self.sources.with(self.tree, move |repository| git(repository)?.receive(pack)).await
     }
 
-    async fn update(&self, update: &Update, room: &Room<'_>) -> Result<Pushed, ApiError> {
+    /// Moves, creates or deletes one branch, and publishes the resulting revision of its
+    /// environment.
+    async fn update(&self, update: &Update, capacity: &Room<'_>) -> Result<Pushed, ApiError> {
         let Self { sources, pusher, tree } = *self;
         let (branch, environment) = environment_of(&update.reference)?;
         sources.permit(pusher, tree, &environment, false).await?;
@@ -119,6 +139,8 @@ impl Push<'_> {
         let seen = self.replaced(branch, &environment, update).await?;
         let old = seen.first().and_then(|source| source.commit);
 
+        // Start with the change that deletes the branch, which always counts as forced. If the
+        // update names a new commit, the next step fills it in.
         let mut change = Change {
             tree,
             environment,
@@ -132,13 +154,13 @@ impl Push<'_> {
         };
 
         if let Some(new) = update.new {
-            // The size of a layer is known only once it is stored, so the layers of earlier
-            // branches are judged here.
-            room.reserve(0)?;
+            // The size of a layer is known only after it is stored. Reserving 0 bytes fails if the
+            // layers of this push's earlier branches have exceeded the quota.
+            capacity.reserve(0)?;
             let Imported { layer, subject, notes, stored_bytes, is_fast_forward } = sources
                 .walk(tree, Some(&pusher.actor), move |repository| import(repository, old, new))
                 .await?;
-            room.record(stored_bytes);
+            capacity.record(stored_bytes);
             let rank = sources.config.rank(tree, kind, 0);
             let source =
                 Source { kind, name: branch.into(), rank, layer, commit: Some(new), master: None };
@@ -146,12 +168,14 @@ impl Push<'_> {
             change = Change { sources: vec![source], subject, notes, forced, ..change };
         }
 
+        // Check the permission again, now that it is known whether the push is forced.
         sources.permit(pusher, tree, &change.environment, change.forced).await?;
         sources.publish(change).await
     }
 
-    /// Whether this is the first push to a pillar that came from configured sources alone. Its own
-    /// top file then counts no more.
+    /// Returns whether a push to `environment` would disable its current pillar top file. This
+    /// happens with the first push to a pillar environment whose sources all come from the masters'
+    /// configuration.
     fn disables_top_file(&self, environment: &Environment) -> bool {
         let is_configured = |source: &Source| source.kind.is_configured();
         let current = self.sources.current(self.tree, environment);
@@ -159,7 +183,10 @@ impl Push<'_> {
             && current.is_some_and(|current| current.sources.iter().all(is_configured))
     }
 
-    /// The source that `update` replaces, if the branch stands where the client believes.
+    /// Returns the pushed source that `update` replaces. The list is empty if the branch is new.
+    ///
+    /// Fails if the environment follows a different branch, or if the branch is not at the commit
+    /// that the client expects.
     async fn replaced(
         &self,
         branch: &str,
@@ -175,12 +202,16 @@ impl Push<'_> {
             )));
         }
 
-        let stands = seen.first().and_then(|source| source.commit);
-        if stands != update.old && stands != update.new && !sources.is_lost(tree, environment).await
-        {
+        // The branch must be at the expected commit, or already at the new one (a repeated push). A
+        // branch that all masters have lost accepts any push.
+        let tip = seen.first().and_then(|source| source.commit);
+        if tip != update.old && tip != update.new && !sources.is_lost(tree, environment).await {
             let current = sources.current(tree, environment);
-            if let Some(current) = current.as_ref().filter(|_| update.old.is_none()) {
-                // The branch was not advertised if this master lacks it.
+            if update.old.is_none()
+                && let Some(current) = &current
+            {
+                // The client may think that the branch is new because this master lacks its files
+                // and did not advertise it. Report that instead of a conflict.
                 sources.files.require(tree, current.commit).await?;
             }
             return Err(overtaken(tree, environment, current.as_ref()));
@@ -190,6 +221,8 @@ impl Push<'_> {
     }
 }
 
+/// Converts the pushed commit `new` into a layer, and determines whether it is a fast-forward from
+/// `old`. Fails if the push did not include `new`.
 fn import(
     repository: &Arc<dyn Repository>,
     old: Option<ObjectId>,
@@ -214,6 +247,8 @@ fn import(
     Ok(Imported { layer, subject, notes, stored_bytes, is_fast_forward })
 }
 
+/// Returns the branch name in `reference` and the environment that it maps to. Fails unless
+/// `reference` is a branch whose name is valid for both git and Salt.
 fn environment_of(reference: &str) -> Result<(&str, Environment), ApiError> {
     let is_git_name = |name: &&str| {
         !name.contains("..") && !name.ends_with('.') && !name.ends_with(".lock") && *name != "HEAD"

@@ -1,7 +1,8 @@
-//! The checks that a revision has to pass.
+//! Tests of the checks that files must pass before they are published.
 
 use super::*;
 
+/// A template with a Jinja syntax error.
 const BROKEN: &str = "{% if %}";
 
 #[tokio::test(start_paused = true)]
@@ -33,7 +34,7 @@ async fn only_sls_files_outside_sls_check_ignore_are_parsed() {
 async fn a_broken_file_that_did_not_change_does_not_block_a_push() {
     let fixture = Fixture::start().await;
 
-    // This bypasses the checks.
+    // The test cluster's `push` bypasses the checks.
     fixture.cluster.push(TreeKind::Files, "base", &[("old.sls", BROKEN)]).await;
 
     let files = [("old.sls", BROKEN), ("new.sls", "a: 1")];

@@ -17,7 +17,7 @@ use saltern_wire::environment::{Source, SourceKind};
 use saltern_wire::files::{Environment, TreeKind};
 use std::sync::Arc;
 
-/// A master whose environment `base` of one tree is being changed.
+/// A test cluster of one master, with helpers that change the environment `base` of one tree.
 struct Fixture {
     cluster: TestCluster,
     sources: Arc<Sources>,
@@ -26,7 +26,8 @@ struct Fixture {
 
 impl Fixture {
     async fn start() -> Self {
-        // The share of a token is measured with git, unless the repository is nearly empty.
+        // The limit is large so that the repository counts as nearly empty. Otherwise a token's
+        // quota would be measured with git.
         let config = SourcesConfig { repository_bytes_max: 1 << 30, ..SourcesConfig::default() };
         Self::with_config(TreeKind::Files, config).await
     }
@@ -42,7 +43,8 @@ impl Fixture {
         Self { cluster, sources, tree }
     }
 
-    /// Returns the change that replaces the present source of `kind` with `files`.
+    /// Builds a change that replaces the current source of `kind` with `files`, given as (path,
+    /// content) pairs.
     fn change(&self, kind: SourceKind, files: &[(&str, &str)]) -> Change {
         let source = Source {
             kind,
@@ -79,6 +81,7 @@ impl Fixture {
     }
 }
 
+/// Returns a pusher named `ada` with the permissions of `grant`.
 fn with_grant(grant: Grant) -> Pusher {
     Pusher { actor: Actor { name: "ada".into(), role: grant.role, token: None }, grant }
 }

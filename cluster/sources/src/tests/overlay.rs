@@ -1,10 +1,11 @@
-//! How the sources of an environment become one revision.
+//! Tests of how the sources of an environment are overlaid to form one revision.
 
 use super::*;
 use saltern_config::sources::Backend;
 use saltern_repository::Repository;
 use saltern_wire::api::files::RemoveSources;
 
+/// Removes the source of `kind` from the environment `base`, as an admin.
 async fn remove(fixture: &Fixture, kind: SourceKind) -> Pushed {
     let environment = Environment::base();
     let request = RemoveSources { tree: fixture.tree, environment, source: Some(kind) };
@@ -110,7 +111,7 @@ async fn a_lost_revision_is_not_rebuilt_without_one_of_its_sources() {
     fixture.publish(SourceKind::Roots, &[("issue", "watched")]).await.unwrap();
     fixture.cluster.repository(TreeKind::Files).reset().unwrap();
 
-    // A survey makes the master look at its disk.
+    // The survey makes the master check its disk and notice that the revision is gone.
     fixture.cluster.files.survey().await;
 
     let error = fixture.publish(SourceKind::Push, &[("motd", "pushed")]).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! Who may push and read, and which branches a `git push` may move.
+//! Tests of the permissions to push and read, and of which branches a `git push` may move.
 
 use super::*;
 use crate::browse::Browser;
@@ -7,7 +7,7 @@ use crate::upload;
 use saltern_wire::api::files::PushOffer;
 use saltern_wire::files::ObjectId;
 
-/// The commit at which the branch `main` stands after [`with_branch`].
+/// The commit that the branch `main` points to after [`with_branch`].
 const TIP: ObjectId = ObjectId([1; 20]);
 
 /// Starts a master whose `files/base` follows the pushed branch `main`.
@@ -19,7 +19,8 @@ async fn with_branch() -> Fixture {
     fixture
 }
 
-/// Sends what git sends to delete `branch`, which it believes to be at `old`. Returns the report.
+/// Sends the request with which git deletes `branch`, expecting it to be at `old`. Returns the
+/// master's response.
 async fn delete_branch(fixture: &Fixture, pusher: &Pusher, branch: &str, old: ObjectId) -> String {
     let command = format!("{old} {} refs/heads/{branch}", ObjectId([0; 20]));
     let body = format!("{:04x}{command}0000", command.len() + 4);
@@ -28,7 +29,7 @@ async fn delete_branch(fixture: &Fixture, pusher: &Pusher, branch: &str, old: Ob
     String::from_utf8(report.unwrap()).unwrap()
 }
 
-/// Asks whether `pusher` may upload a directory to `files/base`.
+/// Offers a directory upload to `files/base` as `pusher`. Returns the error code if it is refused.
 async fn offer_upload(fixture: &Fixture, pusher: &Pusher) -> Result<(), ApiErrorCode> {
     let offer = PushOffer { tree: fixture.tree, environment: Environment::base(), ids: Vec::new() };
     upload::needs(&fixture.sources, pusher, offer).await.map(drop).map_err(|error| error.code)
