@@ -1,68 +1,74 @@
-//! What Python may say. Any module can write to its socket, so no line is taken to be well formed.
+//! The messages that the Python process sends to the bridge. Any Salt module can write to the
+//! socket, so no line is assumed to be well formed.
 
 use saltern_wire::function::Invocation;
 use saltern_wire::value::check_depth;
 use saltern_wire::{StateResult, Value};
 use serde::Deserialize;
 
-/// A line from Python.
+/// A message from the Python process, sent as one line of JSON.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Said {
-    /// The end of a request.
+    /// The final response to a request.
     Done {
-        /// Its answer, or the exception.
+        /// The request's return value, or the text of the exception that it raised.
         result: Result<Value, String>,
-        /// Level and text of what modules have logged.
+        /// The messages that Salt modules logged, as (level, text).
         log: Vec<(String, String)>,
     },
-    /// Where does this file of the tree lie?
+    /// A request for the local path of a file of the Salt file tree.
     File {
-        /// Its environment.
+        /// The Salt environment that contains the file.
         environment: String,
-        /// Its path in the tree.
+        /// The file's path in the tree.
         path: String,
     },
-    /// Which files and directories does the tree have?
+    /// A request to list the files and directories of the Salt file tree.
     List {
-        /// The environment that is meant.
+        /// The Salt environment to list.
         environment: String,
     },
-    /// A function for the caller to run.
+    /// A request that the minion or master run an execution function.
     Call(Invocation),
 }
 
 impl Said {
-    /// `None` if the line is none of these.
+    /// Parses one line of JSON. Returns `None` if the line is not a valid message.
     pub fn parse(line: &[u8]) -> Option<Self> {
         serde_json::from_slice(line).ok()
     }
 }
 
-/// Reads the return of a state function. `None` if it is none, or nests so deep that it would spoil
-/// the return of the whole run.
+/// Converts the return value of a Salt state function to a [`StateResult`].
+///
+/// Returns `None` if the value lacks `result` or a `changes` map, or if it nests so deeply that it
+/// would invalidate the return of the entire state run.
 pub fn state_report(returned: &Value) -> Option<StateResult> {
     check_depth([returned]).ok()?;
-    let words = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let to_text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let result = returned.get("result")?;
     let mut changes = returned.get("changes")?.as_object()?.clone();
     let mut result = (!result.is_null()).then(|| *result == true);
 
-    // Salt shows these as states of their own. Here the worst result counts.
-    for inner in returned["sub_state_run"].as_array().into_iter().flatten() {
-        let own = state_report(inner)?;
-        if own.is_failure() || result == Some(true) {
-            result = own.result;
+    // Salt reports sub-states as separate states. Merge them into this state instead: the worst
+    // result counts, and their changes are listed under their names.
+    for sub_state in returned["sub_state_run"].as_array().into_iter().flatten() {
+        let sub_result = state_report(sub_state)?;
+        if sub_result.is_failure() || result == Some(true) {
+            result = sub_result.result;
         }
-        changes.extend(own.has_changes().then(|| (words(&inner["low"]["name"]), own.changes)));
+        if sub_result.has_changes() {
+            changes.insert(to_text(&sub_state["low"]["name"]), sub_result.changes);
+        }
     }
 
     Some(StateResult {
         result,
         may_run: result.is_none() && changes.is_empty(),
         changes: changes.into(),
-        comment: words(&returned["comment"]),
-        warnings: returned["warnings"].as_array().into_iter().flatten().map(words).collect(),
+        comment: to_text(&returned["comment"]),
+        warnings: returned["warnings"].as_array().into_iter().flatten().map(to_text).collect(),
         skip_req: returned["skip_req"] == true,
     })
 }

@@ -1,22 +1,25 @@
-//! The bridge: stock Salt's own modules and renderers in a warm Python process, for what is not
-//! built in.
+//! The Salt bridge runs stock Salt's modules and renderers for features that are not built in.
+//!
+//! A minion or master starts one Python process and reuses it for later requests. The two sides
+//! exchange one JSON object per line over a socket pair:
 //!
 //! ```text
-//!   minion or master                               salt_bridge.py          one JSON object a line, on a socket pair
-//!   {"do": "start"} {"do": "setup"}         ──▶                            once; setup again when the minion's data changes
-//!   {"do": "state", "low": …}               ──▶
-//!                                           ◀──    {"file": …}  {"list": …}  {"call": …}      answered by the Peer
-//!                                           ◀──    {"done": {"result": …, "log": …}}
+//!   minion or master                     salt_bridge.py
+//!   {"do": "start"}                ──▶   once per process
+//!   {"do": "setup"}                ──▶   at first, and when the minion's data changes
+//!   {"do": "state", "low": …}      ──▶
+//!                                  ◀──   {"file": …} {"list": …} {"call": …}, served by the Peer
+//!                                  ◀──   {"done": {"result": …, "log": …}}
 //! ```
 //!
-//! **Invariants.** No process starts before the first request. A request that hangs, outgrows its
-//! memory or ends Python fails alone: the process group is killed, and the next request starts
-//! another. No request is ever repeated. The process and its directory end with the [`Bridge`],
-//! also if the caller is killed.
+//! **Invariants.** No process starts before the first request. If a request hangs, exceeds the
+//! memory limit or makes Python exit, only that request fails. The process group is killed, and the
+//! next request starts a new process. A request is never retried. The process and its directory are
+//! removed when the [`Bridge`] is dropped, and also if the calling process is killed.
 //!
-//! **Caveats.** It is no sandbox: a module has the rights of the caller. What modules keep in
-//! `__context__` is lost with a process. Keys that are numbers arrive in Python as they are, and
-//! come back as text.
+//! **Caveats.** The bridge is not a sandbox: a Salt module has the permissions of the calling
+//! process. Data that modules store in `__context__` is lost when the Python process is replaced.
+//! Numeric map keys reach Python as numbers, but come back as strings.
 
 mod answer;
 mod process;
@@ -38,33 +41,36 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The Python of Salt's own packages.
+/// The Python interpreter that Salt's official packages install.
 const PACKAGED_PYTHON: &str = "/opt/saltstack/salt/bin/python3";
 
-/// How long importing Salt and finding grains may take on a busy host. A quiet one needs a second.
+/// The time limit for importing Salt and collecting grains. It allows for a busy host; an idle host
+/// needs about a second.
 const START_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// Salt's functions that need its daemons. Where Python calls one, [`Peer::call`] answers.
+/// Globs for the Salt functions that need Salt's own daemons. If Python code calls such a function,
+/// the call is forwarded to [`Peer::call`].
 const OF_DAEMONS: [&str; 7] =
     ["mine.*", "publish.*", "event.*", "cp.push*", "schedule.*", "beacons.*", "saltutil.*"];
 
-/// Which Salt runs, and within which limits.
+/// The bridge's configuration: the Python interpreter to run, and its time and memory limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// `salt_python`: a Python that has the package `salt`.
+    /// The path of a Python interpreter that has the package `salt` (setting `salt_python`).
     pub python: Option<PathBuf>,
-    /// `salt_bridge_timeout_seconds`: how long one request may take.
+    /// The time limit for one request, in seconds (setting `salt_bridge_timeout_seconds`).
     pub timeout_seconds: u64,
-    /// `salt_bridge_memory_mib`: the resident memory that Python may have. Programs that it starts
-    /// are not counted.
+    /// The limit on the Python process's resident memory, in MiB (setting
+    /// `salt_bridge_memory_mib`). Programs that Python starts are not counted.
     pub memory_mib: u64,
 }
 
-/// One Python process, started when it is needed. Its methods block.
+/// A handle to one Python process that runs stock Salt. The process starts on the first request.
+/// Requests block the calling thread.
 pub struct Bridge {
     settings: Settings,
     clock: Arc<dyn Clock>,
-    /// The process, and the last `setup` that it took.
+    /// The running Python process, if any, and the last `setup` message that it accepted.
     warm: Option<(Process, Value)>,
 }
 
@@ -75,7 +81,8 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// The Python that is set, else that of Salt's packages, else the system's.
+    /// Returns the Python interpreter to run: the configured one, else the one from Salt's official
+    /// packages, else the system's `python3`.
     pub fn python(&self) -> &Path {
         let usual = || {
             Path::new(if Path::new(PACKAGED_PYTHON).exists() { PACKAGED_PYTHON } else { "python3" })
@@ -99,21 +106,22 @@ pub enum BridgeError {
 }
 
 impl Bridge {
-    /// A bridge without a process.
+    /// Creates a bridge. Python is not started until the first request.
     pub fn new(settings: Settings, clock: Arc<dyn Clock>) -> Self {
         Self { settings, clock, warm: None }
     }
 
-    /// Whether there is a process, which remembers earlier requests.
+    /// Returns whether a Python process is running. Such a process retains state from earlier
+    /// requests.
     pub fn is_warm(&self) -> bool {
         self.warm.is_some()
     }
 
-    /// Lets the next request find the minion's data as it is given, whatever templates have changed
-    /// in it.
+    /// Makes the next request send the minion's options, grains and pillar to Python again. This
+    /// discards any changes that templates have made to Python's copy.
     pub fn forget_minion(&mut self) {
-        if let Some((_, taken)) = &mut self.warm {
-            *taken = Value::Null;
+        if let Some((_, last_setup)) = &mut self.warm {
+            *last_setup = Value::Null;
         }
     }
 
@@ -128,12 +136,20 @@ impl Bridge {
     ) -> Result<Value, BridgeError> {
         let [options, grains, pillar] =
             [&minion.options, &minion.grains, &minion.pillar].map(exact);
-        let setup = json!({"do": "setup", "options": options, "grains": grains, "pillar": pillar, "local": peer.is_local()});
-        let (mut process, taken) = match self.warm.take() {
+        let setup = json!({
+            "do": "setup",
+            "options": options,
+            "grains": grains,
+            "pillar": pillar,
+            "local": peer.is_local(),
+        });
+
+        // Reuse the running process if there is one. Send the minion's data only if it has changed.
+        let (mut process, last_setup) = match self.warm.take() {
             Some(warm) => warm,
             None => (self.start(peer).map_err(BridgeError::Start)?, Value::Null),
         };
-        if taken != setup {
+        if last_setup != setup {
             let result =
                 process.exchange(&setup, peer, START_TIME_MAX).map_err(BridgeError::Process)?;
             result.map_err(BridgeError::Salt)?;
@@ -143,8 +159,9 @@ impl Bridge {
         let result =
             process.exchange(&json!(request), peer, timeout).map_err(BridgeError::Process)?;
 
-        // What this request leaked must not be what ends the next one, and the next one must not
-        // end a daemon that this one started.
+        // Keep the process only if it is safe to reuse. Memory that this request leaked must not
+        // push the next request over the limit. Killing the process group during a later request
+        // must not kill a daemon that this request started.
         let has_daemon =
             matches!(request, Request::State { test: false, .. }) && process.has_left_programs();
         if !has_daemon && process.resident_mib() <= self.settings.memory_mib / 2 {
@@ -154,25 +171,32 @@ impl Bridge {
         result.map_err(BridgeError::Salt)
     }
 
+    /// Starts Python and has it import Salt. Fails with a message that advises setting
+    /// `salt_python`.
     fn start(&self, peer: &dyn Peer) -> Result<Process, String> {
-        let unusable = |cause: String| {
+        let start_error = |reason: String| {
             let python = self.settings.python().display();
             format!(
-                "the bridge cannot start with {python}: {cause}; \
+                "the bridge cannot start with {python}: {reason}; \
                  set salt_python to a Python that has Salt 3006 or newer"
             )
         };
 
-        let start = json!({"do": "start", "environments": peer.tree().environments(), "own": peer.own_files(), "asked": OF_DAEMONS});
+        let start = json!({
+            "do": "start",
+            "environments": peer.tree().environments(),
+            "own": peer.own_files(),
+            "asked": OF_DAEMONS,
+        });
         let mut process = Process::start(&self.settings, self.clock.clone())
-            .map_err(|error| unusable(error.to_string()))?;
-        process.exchange(&start, peer, START_TIME_MAX).flatten().map_err(unusable)?;
+            .map_err(|error| start_error(error.to_string()))?;
+        process.exchange(&start, peer, START_TIME_MAX).flatten().map_err(start_error)?;
         Ok(process)
     }
 }
 
-/// Whether an execution function needs Salt's own master or minion, so that the bridge cannot run
-/// it either.
+/// Returns whether an execution function needs Salt's own master or minion daemon, in which case
+/// the bridge cannot run it.
 pub fn needs_daemons(function: &str) -> bool {
     !function.starts_with("saltutil.refresh_")
         && OF_DAEMONS.iter().any(|pattern| Glob::new(pattern).matches(function))

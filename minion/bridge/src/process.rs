@@ -1,7 +1,7 @@
-//! The Python process, and the limits that it is held to from outside.
+//! Starts the Python process, exchanges messages with it, and enforces its time and memory limits.
 //!
-//! Memory is watched instead of limited by `setrlimit`, which every service that a state starts
-//! would inherit.
+//! Memory use is polled instead of limited with `setrlimit`, because every service that a state
+//! starts would inherit an rlimit.
 
 use crate::{Peer, Said, Settings};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -19,44 +19,57 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Time between two looks at the limits: Python can take some tens of MiB in it.
+/// The interval between two checks of the limits. Python can allocate some tens of MiB in this
+/// time.
 const TICK: Duration = Duration::from_millis(20);
 
-/// Longest line from Python, in bytes. The largest SLS are a hundredth of it.
+/// The maximum length of a line from Python, in bytes. This is about 100 times the size of the
+/// largest SLS files.
 const LINE_BYTES_MAX: usize = 32 << 20;
 
-/// All that Python gets of the caller's environment. By `SALTERN_JOB` the processes of a killed job
-/// are found.
+/// The only environment variables that Python inherits. `SALTERN_JOB` is needed to find the
+/// processes of a job when the job is killed.
 const INHERITED: [&str; 4] = ["PATH", "HOME", "TZ", "SALTERN_JOB"];
 
+/// A running Python process that executes `salt_bridge.py`, and the socket to it.
 pub(crate) struct Process {
     child: Child,
     socket: BufReader<UnixStream>,
+    /// A private temporary directory for the script and for the files that Python requests.
     home: TempDir,
-    /// How many files Python has asked for.
+    /// The number of files that Python has requested. It gives each temporary copy a unique name.
     files: u64,
+    /// The limit on Python's resident memory, in MiB.
     memory_mib: u64,
     clock: Arc<dyn Clock>,
 }
 
-/// Why a conversation ended without an answer.
+/// The reason why a request to Python ended without a response.
 enum Breach {
+    /// Python exited, or the socket failed.
     Ended,
+    /// The request's deadline passed.
     Late,
+    /// Python exceeded its memory limit.
     Memory,
+    /// The caller cancelled the request.
     Stopped,
+    /// Python sent a line that is too long or is not a valid message.
     Garbage,
 }
 
 impl Process {
+    /// Spawns Python in its own process group, with one end of a socket pair as its standard input.
     pub(crate) fn start(settings: &Settings, clock: Arc<dyn Clock>) -> io::Result<Self> {
-        let home = tempfile::Builder::new()
+        let temp_dir = tempfile::Builder::new()
             .prefix("saltern-bridge-")
             .permissions(Permissions::from_mode(0o700))
             .tempdir()?;
-        let script = home.path().join("salt_bridge.py");
+        let script = temp_dir.path().join("salt_bridge.py");
         fs::write(&script, include_str!("salt_bridge.py"))?;
-        let (socket, theirs) = UnixStream::pair()?;
+
+        // The short timeouts let `send` and `receive` check the limits while they wait.
+        let (socket, child_socket) = UnixStream::pair()?;
         socket.set_read_timeout(Some(TICK))?;
         socket.set_write_timeout(Some(TICK))?;
 
@@ -69,15 +82,16 @@ impl Process {
             .env_clear()
             .env("LANG", "C.UTF-8");
 
-        // Modules put sets into their comments, and a plan is applied only if another process says
-        // the same.
+        // Make the order of Python's sets deterministic. Modules print sets in their comments, and
+        // a plan is only applied if a second process reports the same text.
         command.env("PYTHONHASHSEED", "0");
         command
             .envs(INHERITED.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
 
-        // What modules print may hold secrets and has no bound. Salt's daemons drop it too.
+        // Discard the output of modules, as Salt's daemons do. It is unbounded and may contain
+        // secrets.
         let child = command
-            .stdin(OwnedFd::from(theirs))
+            .stdin(OwnedFd::from(child_socket))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
@@ -85,61 +99,62 @@ impl Process {
         Ok(Self {
             child,
             socket: BufReader::new(socket),
-            home,
+            home: temp_dir,
             files: 0,
             memory_mib: settings.memory_mib,
             clock,
         })
     }
 
-    /// One request. The inner error is Salt's; after the outer one the process is gone, with the
-    /// programs that it started.
+    /// Sends `request` to Python and waits up to `timeout` for the response.
+    ///
+    /// The inner error is an exception that Salt raised. The outer error means that there was no
+    /// response. In that case, Python and the programs in its process group have been killed.
     pub(crate) fn exchange(
         &mut self,
         request: &Value,
         peer: &dyn Peer,
-        time: Duration,
+        timeout: Duration,
     ) -> Result<Result<Value, String>, String> {
-        self.converse(request, peer, self.clock.monotonic().saturating_add(time)).map_err(
-            |breach| {
-                // The group may be gone already, or a module may have left it.
-                let _ = (
-                    kill_process_group(Pid::from_child(&self.child), Signal::KILL),
-                    self.child.kill(),
-                );
-                let status = self
-                    .child
-                    .wait()
-                    .map_or_else(|error| error.to_string(), |status| status.to_string());
+        let deadline = self.clock.monotonic().saturating_add(timeout);
+        let reason = match self.converse(request, peer, deadline) {
+            Ok(response) => return Ok(response),
+            Err(reason) => reason,
+        };
 
-                match breach {
-                    Breach::Ended => format!("Python ended without an answer ({status})"),
-                    Breach::Late => format!(
-                        "Python was ended after {} s: see salt_bridge_timeout_seconds",
-                        time.as_secs()
-                    ),
-                    Breach::Memory => format!(
-                        "Python was ended above {} MiB: see salt_bridge_memory_mib",
-                        self.memory_mib
-                    ),
-                    Breach::Stopped => "Python was ended because the run was stopped".into(),
-                    Breach::Garbage => format!(
-                        "Python's answer is malformed or above {} MiB",
-                        LINE_BYTES_MAX >> 20
-                    ),
-                }
-            },
-        )
+        // Kill both the group and Python itself, because a module may have moved Python out of the
+        // group. Either may be gone already.
+        let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+        let _ = self.child.kill();
+        let status =
+            self.child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
+
+        Err(match reason {
+            Breach::Ended => format!("Python ended without an answer ({status})"),
+            Breach::Late => format!(
+                "Python was ended after {} s: see salt_bridge_timeout_seconds",
+                timeout.as_secs()
+            ),
+            Breach::Memory => format!(
+                "Python was ended above {} MiB: see salt_bridge_memory_mib",
+                self.memory_mib
+            ),
+            Breach::Stopped => "Python was ended because the run was stopped".into(),
+            Breach::Garbage => {
+                format!("Python's answer is malformed or above {} MiB", LINE_BYTES_MAX >> 20)
+            }
+        })
     }
 
+    /// Returns Python's resident memory in MiB, or 0 if it cannot be read.
     pub(crate) fn resident_mib(&self) -> u64 {
         let process = procfs::process::Process::new(self.child.id().cast_signed());
         let pages = process.and_then(|process| process.statm()).map_or(0, |memory| memory.resident);
         (pages * procfs::page_size()) >> 20
     }
 
-    /// Whether a program that Python started still runs in its process group, and would be killed
-    /// with it.
+    /// Returns whether a program that Python started is still running in Python's process group.
+    /// Killing the group would kill that program too.
     pub(crate) fn has_left_programs(&self) -> bool {
         let python = self.child.id().cast_signed();
         let Ok(processes) = procfs::process::all_processes() else { return false };
@@ -149,6 +164,8 @@ impl Process {
             .any(|stat| stat.pgrp == python && stat.pid != python && stat.state != 'Z')
     }
 
+    /// Sends `request`, then serves Python's requests for files, listings and function calls until
+    /// Python sends the final response. `deadline` is a time on the monotonic clock.
     fn converse(
         &mut self,
         request: &Value,
@@ -157,18 +174,17 @@ impl Process {
     ) -> Result<Result<Value, String>, Breach> {
         self.send(request, peer, deadline)?;
         loop {
-            let answer = match self.receive(peer, deadline)? {
+            let reply = match self.receive(peer, deadline)? {
                 Said::Done { result, log } => {
-                    log.iter().for_each(|(level, message)| peer.log(level, message));
+                    for (level, message) in &log {
+                        peer.log(level, message);
+                    }
                     return Ok(result);
                 }
                 Said::File { environment, path } => {
                     self.files += 1;
-                    let found = peer.file(
-                        &environment,
-                        &path,
-                        &self.home.path().join(format!("file-{}", self.files)),
-                    );
+                    let spare = self.home.path().join(format!("file-{}", self.files));
+                    let found = peer.file(&environment, &path, &spare);
                     found.map(|found| found.map(|path| path.to_string_lossy().into_owned()).into())
                 }
                 Said::List { environment } => peer
@@ -179,20 +195,23 @@ impl Process {
                 Said::Call(call) => peer.call(&call),
             };
 
-            self.send(&json!(answer), peer, deadline)?;
+            self.send(&json!(reply), peer, deadline)?;
         }
     }
 
+    /// Writes `message` as one line of JSON, and checks the limits before each write.
     fn send(&mut self, message: &Value, peer: &dyn Peer, deadline: Duration) -> Result<(), Breach> {
         let line = format!("{message}\n");
         let mut rest = line.as_bytes();
         while !rest.is_empty() {
             self.check_limits(peer, deadline)?;
-            rest = &rest[unless_slow(self.socket.get_mut().write(rest))?.unwrap_or(0)..];
+            let written = unless_slow(self.socket.get_mut().write(rest))?.unwrap_or(0);
+            rest = &rest[written..];
         }
         Ok(())
     }
 
+    /// Reads and parses the next line from Python, and checks the limits before each read.
     fn receive(&mut self, peer: &dyn Peer, deadline: Duration) -> Result<Said, Breach> {
         let mut line = Vec::new();
         while !line.ends_with(b"\n") {
@@ -207,6 +226,7 @@ impl Process {
         Said::parse(&line).ok_or(Breach::Garbage)
     }
 
+    /// Fails if the request was cancelled, `deadline` has passed, or Python uses too much memory.
     fn check_limits(&self, peer: &dyn Peer, deadline: Duration) -> Result<(), Breach> {
         if peer.is_stopped() {
             Err(Breach::Stopped)
@@ -220,15 +240,17 @@ impl Process {
     }
 }
 
-/// Ends Python alone: what a state has left running lives on, as under Salt.
+/// Kills only the Python process. Programs that a state has started keep running, as they do under
+/// Salt.
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended already.
+        // Python may have exited already.
         let _ = (self.child.kill(), self.child.wait());
     }
 }
 
-/// `None` if a tick has passed first.
+/// Converts the result of a socket operation. Returns `None` if the operation timed out or was
+/// interrupted, so that the caller tries again. Any other error counts as Python having exited.
 fn unless_slow<T>(result: io::Result<T>) -> Result<Option<T>, Breach> {
     match result {
         Ok(value) => Ok(Some(value)),

@@ -1,4 +1,4 @@
-//! What is said to Python.
+//! The requests that the bridge sends to the Python process.
 
 use saltern_sls::Foreign;
 use saltern_sls::data::{self, ValueKind, is_binary, pairs, to_json};
@@ -7,66 +7,71 @@ use saltern_wire::{Map, Value};
 use serde::Serialize;
 use serde_json::json;
 
-/// What Salt is asked for.
+/// A request to stock Salt in the Python process.
 #[derive(Debug, Serialize)]
 #[serde(tag = "do", rename_all = "snake_case")]
 pub enum Request<'a> {
-    /// An execution function; gives `{value, retcode}`.
+    /// Runs an execution function. The response is `{value, retcode}`.
     Call(&'a Invocation),
-    /// Why there is no such function here; null if there is.
+    /// Checks whether Salt has a function on this host. The response is null if it does, and
+    /// otherwise the reason why the function is unavailable.
     Lacks {
-        /// `module.function`.
+        /// The function's name, as `module.function`.
         function: &'a str,
-        /// Whether a state function is meant.
+        /// Whether `function` is a state function rather than an execution function.
         state: bool,
     },
-    /// What state modules see of the run.
+    /// Updates the information that state modules have about the current state run.
     Progress {
-        /// More results for `__running__`, by tag.
+        /// Additional state results for `__running__`, by tag.
         running: Map,
-        /// `__lowstate__`, with which a run begins anew; empty to go on.
+        /// The value of `__lowstate__`. A non-empty list starts a new run, and an empty list
+        /// continues the current run.
         lowstate: Vec<Value>,
     },
-    /// One state function; gives `{returned, inputs}`, with a digest of each file and rendered
-    /// template that it got.
+    /// Runs one state function. The response is `{returned, inputs}`, where `inputs` has a digest
+    /// of each file and rendered template that the function used.
     State {
-        /// Its low chunk.
+        /// The state's low chunk.
         low: Map,
-        /// It must only look.
+        /// Whether this is a dry run, in which the function must not change anything.
         test: bool,
-        /// If `mod_watch` is meant: the chunks that changed.
+        /// The watched chunks that changed. If set, the module's `mod_watch` is called instead of
+        /// the state function.
         watch: Option<Vec<Value>>,
     },
-    /// The data of one SLS.
+    /// Renders one SLS file with Salt's renderers. The response is the file's data.
     Render {
-        /// Its environment.
+        /// The Salt environment that contains the file.
         environment: &'a str,
-        /// Its name with dots.
+        /// The dotted name of the SLS.
         sls: &'a str,
-        /// Its path in the tree.
+        /// The file's path in the tree.
         path: &'a str,
-        /// Its text, whose first line names the renderers.
+        /// The file's text, whose first line names the renderers.
         source: &'a str,
-        /// Further variables, or null.
+        /// Additional template variables, or null.
         names: Value,
     },
-    /// The grains of the tree's `_grains`.
+    /// Collects the custom grains that the modules in the tree's `_grains` directory define.
     Grains,
-    /// What an external pillar adds to the minion's pillar.
+    /// Runs an external pillar module. The response is the data that it adds to the minion's
+    /// pillar.
     ExtPillar {
-        /// The module.
+        /// The name of the external pillar module.
         name: &'a str,
-        /// What stands behind its name in the configuration.
+        /// The module's arguments from the configuration.
         arguments: &'a Value,
     },
-    /// The SLS, by environment, that a module of `master_tops` gives to the minion.
+    /// Runs a `master_tops` module. The response lists the SLS names that it assigns to the minion,
+    /// by environment.
     Top {
-        /// The module.
+        /// The name of the `master_tops` module.
         name: &'a str,
-        /// What stands behind its name in the configuration.
+        /// The module's arguments from the configuration.
         arguments: &'a Value,
     },
-    /// Reads modules anew, with what has been installed since.
+    /// Reloads Salt's modules, so that they pick up software that was installed in the meantime.
     Reload,
 }
 
@@ -76,8 +81,10 @@ impl<'a> From<&Foreign<'a>> for Request<'a> {
     }
 }
 
-/// Data as JSON from which Python gets back what [`to_json`] loses: bytes, and keys that are no
-/// text.
+/// Converts template data to JSON without losing bytes or non-string keys, as [`to_json`] does.
+///
+/// Bytes become `{"__bytes__": HEX}`. A map with a non-string key, or with one of these two marker
+/// keys, becomes `{"__pairs__": [[KEY, VALUE], …]}`. The Python side converts both back.
 pub fn exact(value: &data::Value) -> Value {
     if is_binary(value) {
         return json!({"__bytes__": hex::encode(value.as_bytes().unwrap_or_default())});
@@ -90,12 +97,14 @@ pub fn exact(value: &data::Value) -> Value {
     }
 
     let pairs = pairs(value);
-    if pairs
+    let has_plain_keys = pairs
         .iter()
-        .all(|(key, _)| key.as_str().is_some_and(|key| !matches!(key, "__bytes__" | "__pairs__")))
-    {
+        .all(|(key, _)| key.as_str().is_some_and(|key| !matches!(key, "__bytes__" | "__pairs__")));
+    if has_plain_keys {
         return pairs.iter().map(|(key, value)| (data::text(key), exact(value))).collect();
     }
 
-    json!({"__pairs__": pairs.iter().map(|(key, value)| json!([exact(key), exact(value)])).collect::<Value>()})
+    let entries: Value =
+        pairs.iter().map(|(key, value)| json!([exact(key), exact(value)])).collect();
+    json!({"__pairs__": entries})
 }

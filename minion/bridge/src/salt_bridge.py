@@ -1,7 +1,9 @@
-"""Stock Salt's loaders, State class and renderers, for a minion or master that is not Salt's. lib.rs draws the protocol.
+"""Runs stock Salt's loaders, State class and renderers for a Saltern minion or master.
 
-The caller keeps requisites, order, files, pillar and the limits. There is no master, event bus or network of Salt's in this process.
-It needs Python 3.9 and Salt 3006, or newer ones.
+lib.rs describes the protocol. The caller handles requisites, ordering, files, pillar and limits.
+This process has no Salt master, event bus or network transport.
+
+Requires Python 3.9 or newer and Salt 3006 or newer.
 """
 import base64
 import contextlib
@@ -26,29 +28,35 @@ import threading
 import traceback
 from collections import Counter, abc
 
-# The private directory of this process: this file, Salt's cache, and the tree's own modules.
+# This process's private directory. It holds this file, Salt's cache and the tree's custom modules.
 HOME = os.path.dirname(os.path.abspath(__file__))
-# The result of a state above this is cut: the minion must keep it, send it and store it.
+# A larger state result is truncated, because the minion must hold, send and store it.
 RESULT_BYTES_MAX = 1 << 20
-# A module in a loop can log for ever. The first lines say more than the last ones.
+# A module can log endlessly in a loop. The first lines are kept, because they are the most useful.
 LOG_LINES_MAX, LOG_CHARS_MAX = 200, 20000
-# VALUE_DEPTH_MAX of the wire.
+# The same as VALUE_DEPTH_MAX in saltern-wire.
 DEPTH_MAX = 64
-# These write Salt's file of grains, which ends with this process.
+# The functions that write Salt's grains file, which is deleted when this process exits.
 GRAIN_WRITERS = re.compile(r"grains\.(set|append|remove|del)")
 
 
 class Unavailable(Exception):
-    """Salt has no such thing here; the text is the reason."""
+    """An error for a feature that Salt does not provide here. The message gives the reason."""
 
 
 class Wire:
-    """The socket to the caller. Modules print, read stdin and start programs that do: none of that may touch the protocol."""
+    """The socket to the caller.
+
+    It is moved off stdin, so that modules and their child processes cannot corrupt the protocol by
+    printing or reading.
+    """
 
     def __init__(self):
-        self.socket, self.pid = os.dup(0), os.getpid()  # a duplicate is not inherited by programs that modules start
+        # Programs that modules start do not inherit the duplicate.
+        self.socket, self.pid = os.dup(0), os.getpid()
         self.lines = open(self.socket, "rb", closefd=False)
-        self.asking = threading.Lock()                  # modules with threads ask one after the other
+        # Serialises the requests of modules that use threads.
+        self.asking = threading.Lock()
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         os.register_at_fork(after_in_child=lambda: os.dup2(0, self.socket, inheritable=False))
 
@@ -71,8 +79,11 @@ class Wire:
             raise importlib.import_module("salt.exceptions").CommandExecutionError(answer["Err"])
         return answer["Ok"]
 
-    def end_with_caller(self):
-        """A caller that was killed leaves neither a running module nor rendered templates behind."""
+    def exit_with_caller(self):
+        """Waits for the caller to disconnect, then deletes HOME and kills the process group.
+
+        A killed caller thus leaves no running module or rendered template behind.
+        """
         poll = select.poll()
         poll.register(self.socket, select.POLLHUP)
         poll.poll()
@@ -81,19 +92,26 @@ class Wire:
 
 
 def encode(message):
-    """Lone surrogates (file names that are not UTF-8) become question marks: strict readers refuse them."""
+    """Encodes `message` as JSON.
+
+    Lone surrogates, from file names that are not UTF-8, become question marks because strict
+    parsers reject them.
+    """
     return json.dumps(message, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode("utf-8", "replace")
 
 
 def exact(mapping):
-    """Undoes `exact` of protocol.rs."""
+    """Decodes the bytes and maps that `exact` in protocol.rs encodes."""
     if list(mapping) == ["__bytes__"]:
         return bytes.fromhex(mapping["__bytes__"])
     return dict(mapping["__pairs__"]) if list(mapping) == ["__pairs__"] else mapping
 
 
 def ordered(value):
-    """The value in the maps that Salt's YAML renderer makes: the filter `yaml` sorts the keys of all others."""
+    """Converts the maps in `value` to the type that Salt's YAML renderer produces.
+
+    The `yaml` filter would sort the keys of any other map type.
+    """
     import salt.renderers.yaml
     if isinstance(value, dict):
         return salt.renderers.yaml.OrderedDict((key, ordered(item)) for key, item in value.items())
@@ -101,7 +119,10 @@ def ordered(value):
 
 
 def plain(value, above=()):
-    """The value as JSON can carry it. Modules return sets, dates, bytes, Salt's own mappings, generators and whole objects."""
+    """Converts `value` to JSON types.
+
+    Modules return sets, dates, bytes, Salt's own mappings, generators and arbitrary objects.
+    """
     if value is None or isinstance(value, bool):
         return value
     if isinstance(value, str):
@@ -123,22 +144,26 @@ def plain(value, above=()):
     if isinstance(value, abc.Mapping):
         try:
             items = list(value.items())
-        except Exception:                               # Salt's `__grains__` and the like are empty shells once the call is over
+        # Wrappers such as Salt's `__grains__` are unusable once the call has returned.
+        except Exception:
             return str(type(value))
         return {k if isinstance(k, str) else str(plain(k, above)): plain(v, above) for k, v in items}
     if isinstance(value, (abc.Sequence, abc.MappingView, abc.Iterator)):
         return [plain(v, above) for v in value]
     if inspect.ismodule(value):
-        return f"<module {value.__name__}>"             # without its path, which differs in each process
+        # Omit the module's path, which differs in each process.
+        return f"<module {value.__name__}>"
     if isinstance(value, abc.Set):
-        return sorted((plain(v, above) for v in value), key=str)          # the same set gives the same answer
+        # Sort, so that equal sets give equal output.
+        return sorted((plain(v, above) for v in value), key=str)
     return str(value)
 
 
 def shorten(value, chars=2000, items=200):
-    """A huge answer, cut: its form stays, so that a state that worked still says so."""
+    """Truncates a large value but keeps its structure, so that a state's result stays readable."""
     if isinstance(value, str):
-        return value if len(value) <= chars else f"({len(value)} characters)"  # a part of a secret would not be masked
+        # Drop a long string entirely, because a truncated secret would not be masked.
+        return value if len(value) <= chars else f"({len(value)} characters)"
     if isinstance(value, dict):
         return {k[:chars]: shorten(v, chars, items) for k, v in list(value.items())[:items]}
     if isinstance(value, list):
@@ -146,20 +171,21 @@ def shorten(value, chars=2000, items=200):
     return value
 
 
-def fitting(result):
-    """The result of a state within RESULT_BYTES_MAX, and the same in every process."""
+def limit_size(result):
+    """Limits a state's result to RESULT_BYTES_MAX and removes process-specific paths."""
     text = encode(result)
     if len(text) > RESULT_BYTES_MAX:
-        parts = [result, *result.get("sub_state_run", ())]  # the part that failed may be among those that are cut
+        # Report the worst result, because a failed sub-state may be truncated away.
+        parts = [result, *result.get("sub_state_run", ())]
         result["result"] = min((part["result"] for part in parts), key=[False, None, True].index)
         text = encode(shorten(result))
     if len(text) > RESULT_BYTES_MAX:
         text = encode({"result": result["result"], "comment": shorten(str(result["comment"])), "changes": {"cut": f"({len(text)} bytes)"}})
-    return json.loads(in_tree(text.decode()))
+    return json.loads(with_tree_paths(text.decode()))
 
 
 class Log(logging.Handler):
-    """Collects what is logged while a request runs."""
+    """A log handler that collects the messages logged during a request."""
 
     def __init__(self):
         super().__init__()
@@ -167,12 +193,16 @@ class Log(logging.Handler):
 
     def emit(self, record):
         if len(self.lines) < LOG_LINES_MAX:
-            with contextlib.suppress(Exception):        # a log call with wrong arguments must not end a state
+            # A log call with wrong arguments must not fail the state.
+            with contextlib.suppress(Exception):
                 self.lines.append([record.levelname.lower(), shorten(self.format(record), LOG_CHARS_MAX)])
 
 
 class Files:
-    """Stands where Salt's file client expects a file server, and asks the caller. Each public method is one command of Salt's."""
+    """A replacement for Salt's file server that forwards requests to the caller.
+
+    Each public method implements one of Salt's file server commands.
+    """
 
     def __init__(self, wire, environments, inputs):
         self.wire, self.environments, self.inputs = wire, environments, inputs
@@ -207,7 +237,8 @@ class Files:
         if not (found := self._find(saltenv, path)):
             return ""
         digest = salt.utils.hashutils.get_hash(found, "sha256")
-        self.inputs.add(f"{path} {digest}")             # Salt asks for the hash of each file that it is going to use
+        # Salt requests the hash of every file that it is about to use.
+        self.inputs.add(f"{path} {digest}")
         return {"hsum": digest, "hash_type": "sha256"}
 
     def serve_file(self, saltenv, path, loc, **_):
@@ -218,53 +249,67 @@ class Files:
             return {"data": file.read(1 << 20), "dest": path.lstrip("|/")}
 
     def _find(self, saltenv, path):
-        return self.path(saltenv, os.path.normpath(path.lstrip("|/")))  # a bar marks a path that has no query
+        # A leading `|` marks a path that has no query string.
+        return self.path(saltenv, os.path.normpath(path.lstrip("|/")))
 
     def _list(self, saltenv, prefix):
         return [path for path in self.wire.ask("list", environment=saltenv) if path.startswith(prefix.strip("/"))]
 
 
 class Salt:
-    """Salt's loaders around the data of one minion. Each `do_` method is one request, its arguments are the fields."""
+    """Salt's loaders, set up with the data of one minion.
+
+    Each `do_` method handles one kind of request and takes the request's fields as arguments.
+    """
 
     def __init__(self, wire):
         self.wire = wire
         self.running, self.lowstate, self.found_grains = {}, [], None
-        self.inputs = set()                             # digests of the files and rendered templates that this request got
-        self.callables = {}                             # the functions that SLS have given to `cmd.call`, by the text in their place
+        # The digests of the files and rendered templates that the current request has used.
+        self.inputs = set()
+        # The functions that SLS files have passed to `cmd.call`, by their placeholder string.
+        self.callables = {}
 
     def do_start(self, environments, own, asked):
         import salt.config, salt.features, salt.fileserver, salt.loader.lazy, salt.pillar, salt.state, salt.template  # noqa: E401
         self.salt, self.files = salt, Files(self.wire, environments, self.inputs)
         salt.fileserver.FSChan = lambda *_args, **_kwargs: self.files
-        self._answer_for_the_master(re.compile("|".join(map(fnmatch.translate, asked))))
-        self._miss_quickly()
+        self._redirect_to_caller(re.compile("|".join(map(fnmatch.translate, asked))))
+        self._speed_up_missing_lookups()
         engines = importlib.import_module("salt.utils.templates").TEMPLATE_REGISTRY
-        engines.update({name: self._noting_output(engine) for name, engine in engines.items()})
-        with contextlib.suppress(ImportError):          # since 3008, modules get stars in place of pillar data if they don't know better
+        engines.update({name: self._recording_output(engine) for name, engine in engines.items()})
+        # Since 3008, Salt masks pillar data for modules by default. Turn that off.
+        with contextlib.suppress(ImportError):
             import salt.utils.secret
             salt.utils.secret.mask_pillar = contextvars.ContextVar("mask_pillar", default=False)
-        for saltenv, path in own:                       # the tree's `_modules` is the loader's `modules`
+        # Copy the tree's custom modules. The tree's `_modules` becomes the loader's `modules`.
+        for saltenv, path in own:
             with create(os.path.join(HOME, "own", path[1:])) as target, open(self.files.path(saltenv, path), "rb") as source:
                 shutil.copyfileobj(source, target)
 
-    def _noting_output(self, engine):
-        """A template engine whose output counts as an input of the state: a plan must notice another one, also where no diff shows it."""
+    def _recording_output(self, engine):
+        """Wraps a template engine so that its output is recorded as an input of the state.
+
+        A plan must detect changed output even if no diff shows it.
+        """
         @functools.wraps(engine)
         def render(*args, **kwargs):
             rendered = engine(*args, **kwargs)
             if rendered["result"] and (kwargs.get("to_str") or kwargs.get("string")):
                 self.inputs.add(hashlib.sha256(ascii(rendered["data"]).encode()).hexdigest())
             elif rendered["result"]:
-                with contextlib.suppress(OSError, TypeError, ValueError):  # text that was asked for by position is no path
+                # If `to_str` was passed by position, the data is the text itself and not a path.
+                with contextlib.suppress(OSError, TypeError, ValueError):
                     self.inputs.add(self.salt.utils.hashutils.get_hash(rendered["data"], "sha256"))
             return rendered
         return render
 
-    def _miss_quickly(self):
-        """Any module may call itself anything, so Salt reads all of them, for seconds, before it says that a function does not exist.
+    def _speed_up_missing_lookups(self):
+        """Speeds up the lookup of functions that do not exist.
 
-        Here it reads those whose text can give them that name. Nearly every tree has such calls: a database on one host, none on the next.
+        A module can take any virtual name, so Salt spends seconds loading all modules before it
+        reports a missing function. This loads only those whose source could give them the name.
+        Nearly every tree has such lookups, for example for a database that only some hosts have.
         """
         loader_class = self.salt.loader.lazy.LazyLoader
         candidates, names = loader_class._iter_files, functools.lru_cache(None)(virtual_names)
@@ -276,21 +321,23 @@ class Salt:
 
         loader_class._iter_files = iter_files
 
-    def _answer_for_the_master(self, asked):
-        """Two doors lead from Salt's code to a master or minion that is not there: named functions, and the pillar.
+    def _redirect_to_caller(self, asked):
+        """Redirects the two ways in which Salt's code reaches a daemon: functions and the pillar.
 
-        The first is closed in the class of all loaders, because Salt makes new ones whenever it likes (`state.single`, reloads).
+        Functions are patched in the loader class, because Salt creates new loaders at any time, for
+        example in `state.single` and on reloads.
         """
         bridge, found = self, self.salt.loader.lazy.LazyLoader.__getitem__
 
         def getitem(loader, name):
             if loader.tag != "module" or not isinstance(name, str):
                 return found(loader, name)
-            if name.startswith("saltutil.refresh_"):    # they tell a daemon that keeps things between runs
+            # These functions notify a daemon that caches data between runs, and there is none here.
+            if name.startswith("saltutil.refresh_"):
                 return lambda *_args, **_kwargs: True
             if asked.match(name):
                 return lambda *args, **kwargs: bridge._ask(name, *args, **kwargs)
-            return bridge._keeping_grains(found(loader, name)) if GRAIN_WRITERS.match(name) else found(loader, name)
+            return bridge._reporting_grains(found(loader, name)) if GRAIN_WRITERS.match(name) else found(loader, name)
 
         class Pillar:
             def __init__(self, *_args, pillar_override=None, **_kwargs):
@@ -309,10 +356,10 @@ class Salt:
         keywords = {name: value for name, value in kwargs.items() if not name.startswith("__")}
         return self.wire.ask("call", function=function, arguments=args, keywords=keywords)
 
-    def _keeping_grains(self, function):
-        """`function`, after which the minion is told which grains it changed."""
+    def _reporting_grains(self, function):
+        """Wraps `function` so that the grains it changes are reported to the minion."""
         @functools.wraps(getattr(function, "func", function))
-        def keeping(*args, **kwargs):
+        def wrapper(*args, **kwargs):
             before = plain(self.state.functions["grains.items"]())
             result = function(*args, **kwargs)
             after = plain(self.state.functions["grains.items"]())
@@ -321,22 +368,24 @@ class Salt:
             for key in (key for key in after if before.get(key) != after[key]):
                 self._ask("grains.setval", key, after[key])
             return result
-        return keeping
+        return wrapper
 
     def do_setup(self, options, grains, pillar, local):
-        """Fresh loaders. They are lazy: a module is read when its first function is called."""
+        """Creates new loaders. They load a module when one of its functions is first called."""
         config = self.salt.config
         opts = config.apply_minion_config({
             "extension_modules": HOME + "/own", "enable_fqdns_grains": False, **options,
-            # Whatever the options say: no master, and no directories of a daemon.
+            # Override the options, so that no master and no daemon directories are used.
             "root_dir": "/", "cachedir": HOME, "sock_dir": HOME + "/sock", "pki_dir": HOME + "/pki",
             "config_dir": HOME, "conf_file": HOME + "/minion", "utils_dirs": [],
             "file_client": "local", "local": True, "multiprocessing": False, "master_type": "disable",
         }, config.DEFAULT_MINION_OPTS.copy())
         self.salt.features.setup_features(opts)
         if local:
-            os.umask(0o022)                             # that of built-in states, not that of the minion's unit
-            # Modules choose themselves by grains that only Salt finds. The tree's own wait for `do_grains`.
+            # Use the umask of built-in states, not that of the minion's systemd unit.
+            os.umask(0o022)
+            # Modules decide whether to load from grains that only Salt detects. The tree's custom
+            # grains are loaded later, by `do_grains`.
             self.found_grains = self.found_grains or self.salt.loader.grains({**opts, "extension_modules": HOME + "/none"})
             of_salt = {key: value for key, value in self.found_grains.items() if key.startswith(("salt", "python"))}
             grains = {**self.found_grains, **grains, **of_salt}
@@ -374,9 +423,11 @@ class Salt:
     def _state(self, low, test, watch):
         tag = "_|-".join(str(low[key]) for key in ("state", "__id__", "name", "fun"))
         if watch and low["state"] + ".mod_watch" not in self.state.states and tag in self.running:
-            return self.running[tag]                    # for a module that cannot react, `watch` is `require`
+            # For a module without `mod_watch`, `watch` behaves like `require`.
+            return self.running[tag]
         if low["state"] == "cmd" and (low["fun"] == "call" or low["fun"] == "wait_call" and watch is not None):
-            if test:                                    # Salt would call it all the same
+            # Salt would call the function even in test mode.
+            if test:
                 return {"result": None, "changes": {"call": low["name"]}, "comment": f"{low['name']} would be called"}
             low = {**low, "func": self._callable(low)}
         if watch is not None:
@@ -388,11 +439,12 @@ class Salt:
             result = plain(self.state.call(dict(ordered(low)), self.lowstate, self.running))
         finally:
             self._set_test(before)
-        self.running[tag] = fitting(result)
+        self.running[tag] = limit_size(result)
         return self.running[tag]
 
     def _callable(self, low):
-        """The function of a `cmd.call`. If it has ended with an earlier process, its SLS is rendered again."""
+        """Returns the function of a `cmd.call`, rendering its SLS again if an earlier process did.
+        """
         environment, stem = low["__env__"], low["__sls__"].replace(".", "/")
         for path in (stem + ".sls", stem + "/init.sls"):
             if low.get("func") not in self.callables and (found := self.files.path(environment, path)):
@@ -403,12 +455,16 @@ class Salt:
         return self.callables[low["func"]]
 
     def _set_test(self, test):
-        """Every loader has its own copy of the options, some releases give one to every module, and each looks at its own."""
+        """Sets the `test` option in every copy of the options.
+
+        Every loader has its own copy, and in some Salt releases so does every module.
+        """
         if test == self.test:
             return
         self.test = test
         state = self.state
-        inner = vars(state.functions).get("_dunder_salt")                 # since 3008; getattr would look for a module of that name
+        # This attribute exists since 3008. getattr would look for a module of that name.
+        inner = vars(state.functions).get("_dunder_salt")
         loaders = [state.functions, inner, state.states, state.utils]
         copies = [state.opts] + [opts for loader in loaders if loader is not None for opts in (loader.opts, loader.pack.get("__opts__"))]
         copies += [getattr(module, "__opts__", None) for name, module in list(sys.modules.items()) if name.startswith("salt.loaded.")]
@@ -421,7 +477,8 @@ class Salt:
         if first.startswith("#!") and not first.startswith("#!/"):
             pipe = first[2:].strip()
             for step in template.OLD_STYLE_RENDERERS.get(pipe, pipe).split("|"):
-                if (name := step.split()[0]) not in self.state.rend:  # Salt would take the SLS for empty
+                # Salt would treat an SLS with an unknown renderer as empty.
+                if (name := step.split()[0]) not in self.state.rend:
                     raise Unavailable(f"Salt {self.salt.version.__version__} has no renderer '{name}' on this machine")
         with create(os.path.join(HOME, "sls", os.path.normpath("/" + (path or "text")).lstrip("/"))) as file:
             file.write(source.encode())
@@ -435,15 +492,17 @@ class Salt:
         return data
 
     def _with_pydsl(self, render):
-        """pydsl believes to be in a run of Salt's, and copies the states of all that it includes into its own.
+        """Calls `render` inside the HighState that the pydsl renderer expects.
 
-        They become includes again, so that an SLS that is also reached in another way is declared once.
+        pydsl copies the states of every included SLS into its own. They are turned back into
+        includes, so that an SLS that is also included elsewhere is declared only once.
         """
         from salt.utils import pydsl
         counts, includes = Counter(), []
 
         def next_id():
-            """For a state without an ID: the same in a plan and in its run, and wherever its SLS is included."""
+            """Returns an ID for an unnamed state that is the same in every plan, run and include.
+            """
             owner = pydsl.Sls.get_render_stack()[-1].name
             counts[owner] += 1
             return f"{owner}-{counts[owner]}"
@@ -451,7 +510,8 @@ class Salt:
         pydsl._uuid = next_id
 
         class Run(self.salt.state.HighState):
-            def get_top(self):                          # the top file is the caller's
+            # The caller handles the top file.
+            def get_top(self):
                 return {}
 
             def render_state(self, sls, saltenv, *args, **kwargs):
@@ -467,7 +527,7 @@ class Salt:
         return {**data, "include": includes + data.get("include", [])} if includes else data
 
     def _keep_callables(self, data, sls):
-        """Puts a text in place of each function that an SLS gives to `cmd.call`."""
+        """Replaces each function that an SLS passes to `cmd.call` with a placeholder string."""
         for state_id, body in data.items() if isinstance(data, dict) else ():
             for key in ("cmd", "cmd.call", "cmd.wait_call"):
                 arguments = body.get(key) if isinstance(body, dict) else None
@@ -485,7 +545,8 @@ class Salt:
                 known = {"grains": {**self.state.opts["grains"], **grains}, "proxy": {}}
                 try:
                     found = function(**{key: value for key, value in known.items() if key in wanted})
-                except Exception as error:              # as in Salt: one that fails does not cost the others
+                # As in Salt, one failing grain function does not affect the others.
+                except Exception as error:
                     logging.warning("the grain function %s failed: %s", name, describe(error))
                     continue
                 grains.update(found if isinstance(found, dict) else {})
@@ -504,7 +565,8 @@ class Salt:
 
     def do_reload(self):
         importlib.invalidate_caches()
-        self.state.state_con.pop("pkg.list_pkgs", None)  # built-in states install packages behind Salt's back
+        # Built-in states install packages without updating Salt's cached list.
+        self.state.state_con.pop("pkg.list_pkgs", None)
         self.state.module_refresh()
 
     def _module(self, loader, kind, name):
@@ -519,7 +581,10 @@ class Salt:
 
 
 def virtual_names(path):
-    """The names that a module file can take, or None if that cannot be told: all words in quotes where Salt looks for a name."""
+    """Returns the virtual names that a module file could take, or None if it cannot be read.
+
+    These are all quoted words in the definitions where Salt looks for a name.
+    """
     try:
         with open(os.path.join(path, "__init__.py") if os.path.isdir(path) else path, encoding="utf-8") as file:
             text = file.read()
@@ -539,33 +604,37 @@ def create(path):
 
 
 def describe(error):
-    """An exception with the last line of the tree's own Python on its way."""
+    """Formats an exception with the location of the innermost frame in the tree's own Python."""
     if isinstance(error, Unavailable):
         return str(error)
     own = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename.startswith(HOME + "/own/")]
     place = f" ({own[-1].filename}:{own[-1].lineno})" if own else ""
-    return in_tree(f"{type(error).__name__}: {error}{place}")
+    return with_tree_paths(f"{type(error).__name__}: {error}{place}")
 
 
-def in_tree(text):
-    """The text with the paths that the author knows."""
+def with_tree_paths(text):
+    """Replaces this process's temporary paths in `text` with paths in the state tree."""
     return text.replace(HOME + "/own/", "_").replace(HOME + "/sls/", "").replace(HOME, "(cachedir)")
 
 
 def main():
-    sys.dont_write_bytecode = True                      # Python trusts old bytecode if the second and the size of its source agree
-    os.environ.pop("PYTHONHASHSEED", None)              # it is not meant for the programs that states start
+    # Python would reuse stale bytecode if the source's size and mtime in seconds are unchanged.
+    sys.dont_write_bytecode = True
+    # Programs that states start must not inherit this variable.
+    os.environ.pop("PYTHONHASHSEED", None)
     sys.path[:] = [directory for directory in sys.path if os.path.realpath(directory) != os.path.realpath(HOME)]
     wire, log = Wire(), Log()
     salt = Salt(wire)
-    threading.Thread(target=wire.end_with_caller).start()
+    threading.Thread(target=wire.exit_with_caller).start()
     while (request := wire.read()) is not None:
-        logging.root.handlers[:], log.lines = [log], []  # Salt's own handler would keep every line until the end
+        # Replace Salt's own handler, which would buffer every line until the process exits.
+        logging.root.handlers[:], log.lines = [log], []
         logging.root.setLevel(logging.WARNING)
         salt.inputs.clear()
         try:
             result = {"Ok": plain(getattr(salt, "do_" + request.pop("do"))(**request))}
-        except BaseException as error:                  # also sys.exit and MemoryError
+        # This includes sys.exit and MemoryError.
+        except BaseException as error:
             result = {"Err": describe(error)}
         wire.write({"done": {"result": result, "log": log.lines}})
     threading.Event().wait()
@@ -575,4 +644,5 @@ if __name__ == "__main__":
     try:
         main()
     finally:
-        os._exit(1)                                     # no exit handlers: they belong to libraries that may hang
+        # Skip exit handlers, because those of libraries may hang.
+        os._exit(1)

@@ -1,4 +1,5 @@
-//! What Python gets from its caller: the files of a tree, and the Python among them.
+//! The services that the bridge's caller provides to Python, and the index of the custom Python
+//! modules in a state tree.
 
 use saltern_sls::{Place, Tree};
 use saltern_wire::Value;
@@ -7,60 +8,81 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Answers what Salt's code would ask of its master and its minion.
+/// The bridge's caller, as seen from Python. It serves the requests that Salt's code would normally
+/// send to a Salt master or minion.
 pub trait Peer {
-    /// The files behind `salt://`.
+    /// Returns the file tree that `salt://` URLs refer to.
     fn tree(&self) -> &dyn Tree;
 
-    /// Takes what a module logs.
+    /// Records a message that a Salt module logged.
     fn log(&self, level: &str, message: &str);
 
-    /// Environment and path of the files that Salt's loader is to find: [`OwnPython::files`].
+    /// Returns the custom module files that Salt's loader should load, as (environment, path). See
+    /// [`CustomModules::files`].
     fn own_files(&self) -> &[(String, String)] {
         &[]
     }
 
-    /// Where a file of the tree lies on this machine. One that lies nowhere is written to `spare`.
-    fn file(&self, environment: &str, path: &str, spare: &Path) -> Result<Option<PathBuf>, String> {
-        let write = |bytes| std::fs::write(spare, bytes).map(|()| spare.into());
+    /// Returns the local path of a file of the tree, or `None` if the tree has no such file.
+    ///
+    /// If the file has no local copy, it is written to `scratch_path`. The default implementation
+    /// always does that.
+    ///
+    /// Fails if the file cannot be read or written.
+    fn file(
+        &self,
+        environment: &str,
+        path: &str,
+        scratch_path: &Path,
+    ) -> Result<Option<PathBuf>, String> {
+        let write = |bytes| std::fs::write(scratch_path, bytes).map(|()| scratch_path.into());
         let written =
             self.tree().read(environment, path).and_then(|bytes| bytes.map(write).transpose());
         written.map_err(|error| error.to_string())
     }
 
-    /// Runs a function that [needs Salt's daemons](crate::needs_daemons).
+    /// Runs an execution function that [needs Salt's daemons](crate::needs_daemons).
+    ///
+    /// Fails if the function fails or is not available. The default implementation always fails.
     fn call(&self, call: &Invocation) -> Result<Value, String> {
         Err(format!("{} needs a running minion", call.function))
     }
 
-    /// Whether the minion is this machine, so that Salt may complete its grains.
+    /// Returns whether the request is for the minion on this machine, in which case Salt may add
+    /// grains that it collects itself.
     fn is_local(&self) -> bool {
         false
     }
 
-    /// Whether the answer is no longer wanted.
+    /// Returns whether the caller has cancelled the request.
     fn is_stopped(&self) -> bool {
         false
     }
 }
 
-/// The Python that a state tree brings along.
+/// An index of the custom Python modules in a state tree, such as those in `_modules` and
+/// `_states`.
 #[derive(Debug, Default)]
 pub struct OwnPython {
-    /// Environment and path of each file. Of two with one path, the later wins.
+    /// The (environment, path) of each file. If two entries have the same path, the later entry
+    /// wins.
     pub files: Vec<(String, String)>,
-    /// The functions that `_modules` defines, as far as its text shows.
+    /// The execution functions defined in `_modules`, by `module.function`. They are found by
+    /// scanning the source text, so the list may be incomplete.
     pub functions: BTreeMap<String, Place>,
-    /// The same for `_states`.
+    /// The state functions defined in `_states`, found in the same way as `functions`.
     pub states: BTreeMap<String, Place>,
 }
 
 impl OwnPython {
-    /// The directories that the bridge loads.
+    /// The directories of a state tree from which the bridge loads custom modules.
     pub const DIRS: [&str; 7] =
         ["_modules", "_states", "_grains", "_utils", "_renderers", "_serializers", "_sdb"];
 
-    /// Adds a file of the tree, if it lies in one of those directories.
+    /// Adds the file at `path` to the index if it is in one of [`Self::DIRS`], and ignores it
+    /// otherwise.
+    ///
+    /// Fails if the file cannot be read from `tree`.
     pub fn add(&mut self, tree: &dyn Tree, environment: &str, path: &str) -> io::Result<()> {
         let Some((dir, name)) = path.split_once('/') else { return Ok(()) };
         if !Self::DIRS.contains(&dir) || path.ends_with('/') || name.contains("__pycache__") {
@@ -68,6 +90,8 @@ impl OwnPython {
         }
         let Some(bytes) = tree.read(environment, path)? else { return Ok(()) };
         self.files.push((environment.into(), path.into()));
+
+        // Only top-level modules and packages in `_modules` and `_states` define functions.
         let stem = name
             .strip_suffix("/__init__.py")
             .or(name.strip_suffix(".py"))
@@ -78,24 +102,29 @@ impl OwnPython {
             _ => return Ok(()),
         };
 
+        // Record each public top-level function. `__virtualname__` overrides the module's name.
         let text = String::from_utf8_lossy(&bytes);
-        let module = text
+        let virtual_name = text
             .lines()
             .find_map(|line| line.strip_prefix("__virtualname__")?.split(['"', '\'']).nth(1));
-        table.extend(text.lines().zip(1..).filter_map(|(text, line)| {
-            let (function, _) = text
-                .strip_prefix("def ")?
-                .split_once('(')
-                .filter(|(name, _)| !name.starts_with('_'))?;
-            // `list_` is how a module spells `list`.
-            let name = format!("{}.{}", module.unwrap_or(stem), function.trim_end_matches('_'));
-            Some((name, Place { file: path.into(), line }))
-        }));
+        for (source_line, line) in text.lines().zip(1..) {
+            let Some(definition) = source_line.strip_prefix("def ") else { continue };
+            let Some((function, _)) = definition.split_once('(') else { continue };
+            if function.starts_with('_') {
+                continue;
+            }
+
+            // Modules define `list` as `list_`, to avoid Python's built-in name.
+            let name =
+                format!("{}.{}", virtual_name.unwrap_or(stem), function.trim_end_matches('_'));
+            table.insert(name, Place { file: path.into(), line });
+        }
 
         Ok(())
     }
 
-    /// The first module of `_grains`.
+    /// Returns the location of the first module in `_grains`, or `None` if the tree has no custom
+    /// grains.
     pub fn grains(&self) -> Option<Place> {
         let (_, file) = self
             .files

@@ -1,4 +1,5 @@
-//! Arbitrary lines from Python. The tests with stock Salt stand in `ops/cli/tests/saltern/long/`.
+//! Fuzzes the parsing of lines from the Python process. The tests that run stock Salt are in
+//! `ops/cli/tests/saltern/long/`.
 
 use saltern_bridge::{Said, state_report};
 use saltern_sls::data::{from_json, text};
@@ -9,17 +10,20 @@ use serde_json::json;
 #[test]
 fn fuzz_answer() {
     saltern_wire::fuzz!("answer", |line: &[u8]| {
-        let said = Said::parse(line);
-        if let Some(Said::Done { result: Ok(answer), .. }) = &said {
-            // What a function or a renderer answers becomes data of templates.
-            text(&from_json(answer, true));
-            check_state(&answer["returned"]);
+        let message = Said::parse(line);
+        if let Some(Said::Done { result: Ok(response), .. }) = &message {
+            // The result of a function or renderer is converted to template data, which must not
+            // panic.
+            text(&from_json(response, true));
+            check_state(&response["returned"]);
         }
-        said.is_some()
+        message.is_some()
     });
 }
 
-/// A state succeeds only if all of its parts say so, and its changes fit into the return of a run.
+/// Checks the parsed form of a state function's return value, if it parses. The state may only
+/// succeed if it and all its sub-states succeeded. Its changes must fit within the depth limit for
+/// the return of a state run.
 fn check_state(returned: &Value) {
     let Some(report) = state_report(returned) else { return };
     let mut parts = returned["sub_state_run"].as_array().into_iter().flatten().chain([returned]);

@@ -1,14 +1,15 @@
-//! The error of rendering and compiling a tree: its kind, its message and its place in the source.
+//! The error type for rendering and compiling SLS files. An error has a kind, a message and a
+//! location in the source.
 
 use std::fmt;
 
 /// The text that follows the name of a feature that only stock Salt has.
 pub const USE_BRIDGE: &str = "is not built in; with `salt_bridge: true` stock Salt runs it";
 
-/// A line of a file of a tree.
+/// A location in an SLS tree: a file and a line in it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Place {
-    /// The path within the tree. Empty for text that came as an argument.
+    /// The file's path within the tree. Empty if the source text was passed as an argument.
     pub file: String,
     /// The line number, counted from 1.
     pub line: usize,
@@ -21,14 +22,14 @@ pub struct Place {
 pub struct Error {
     /// The kind of the error.
     pub kind: ErrorKind,
-    /// The place of the mistake. Its file is empty if the place is unknown.
+    /// The location of the mistake. Its file is empty if the location is unknown.
     pub place: Place,
     /// The description of the mistake, which may end with advice.
     pub message: String,
     /// The message without its advice, for reports that list many errors. `None` if the message
     /// is to be shown in full.
     pub summary: Option<String>,
-    /// The imports and includes that led to the place, the nearest first.
+    /// The imports and includes that led to the location, the nearest first.
     pub via: Vec<Place>,
 }
 
@@ -68,19 +69,19 @@ pub enum Feature {
 }
 
 impl Place {
-    /// Creates an error of the kind [`ErrorKind::Other`] at this place.
+    /// Creates an error of the kind [`ErrorKind::Other`] at this location.
     pub fn refuse(&self, message: impl Into<String>) -> Error {
         Error::other(message.into()).at(self)
     }
 
-    /// Creates the error that `what`, which is used at this place, needs stock Salt.
-    pub fn needs_bridge(&self, what: impl fmt::Display) -> Error {
-        Error::not_built_in(Feature::Other, what).at(self)
+    /// Creates an error at this location, which reports that `feature` needs stock Salt.
+    pub fn needs_bridge(&self, feature: impl fmt::Display) -> Error {
+        Error::not_built_in(Feature::Other, feature).at(self)
     }
 }
 
 impl Error {
-    /// Creates an error without a place.
+    /// Creates an error without a location.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self {
             kind,
@@ -91,23 +92,25 @@ impl Error {
         }
     }
 
-    /// Creates an error of the kind [`ErrorKind::Other`] without a place.
+    /// Creates an error of the kind [`ErrorKind::Other`] without a location.
     pub fn other(cause: impl fmt::Display) -> Self {
         Self::new(ErrorKind::Other, cause.to_string())
     }
 
-    /// Creates the error that `what` needs stock Salt, without a place.
-    pub(crate) fn not_built_in(feature: Feature, what: impl fmt::Display) -> Self {
-        let error = Self::new(ErrorKind::NeedsBridge(feature), format!("{what} {USE_BRIDGE}"));
-        Self { summary: Some(what.to_string()), ..error }
+    /// Creates an error without a location, which reports that the feature described by
+    /// `description` needs stock Salt.
+    pub(crate) fn not_built_in(feature: Feature, description: impl fmt::Display) -> Self {
+        let error =
+            Self::new(ErrorKind::NeedsBridge(feature), format!("{description} {USE_BRIDGE}"));
+        Self { summary: Some(description.to_string()), ..error }
     }
 
-    /// Sets the place of the error.
-    pub(crate) fn at(self, place: &Place) -> Self {
-        Self { place: place.clone(), ..self }
+    /// Sets the source location of the error.
+    pub(crate) fn at(self, location: &Place) -> Self {
+        Self { place: location.clone(), ..self }
     }
 
-    /// Returns whether enabling the bridge would fix the error.
+    /// Returns whether enabling the bridge to stock Salt would fix the error.
     pub fn needs_bridge(&self) -> bool {
         matches!(self.kind, ErrorKind::NeedsBridge(_))
     }
@@ -117,8 +120,8 @@ impl Error {
         self.summary.as_deref().unwrap_or(&self.message)
     }
 
-    /// Returns an error without a place, whose message is `context` followed by this error with
-    /// its places.
+    /// Wraps this error in a new one that has no location of its own. The new message is `context`
+    /// followed by this error's full text, including its locations.
     pub(crate) fn with_context(&self, context: &str) -> Self {
         let mut prefix = context.to_owned();
         if !self.place.file.is_empty() {
@@ -142,7 +145,11 @@ impl Error {
 }
 
 impl ErrorKind {
-    /// Returns the kind of an error that quotes one of this kind after arbitrary text.
+    /// Returns the kind that an error of this kind gets when arbitrary text is put before its
+    /// message.
+    ///
+    /// Most kinds promise what their message quotes. The prefix breaks that promise, so they become
+    /// `Other`.
     fn when_nested(self) -> Self {
         match self {
             Self::NeedsBridge(_) => Self::NeedsBridge(Feature::Other),
@@ -172,7 +179,7 @@ impl fmt::Display for Error {
         f.write_str(&self.message)?;
         self.via
             .iter()
-            .filter(|place| !place.file.is_empty())
-            .try_for_each(|place| write!(f, " (from {place})"))
+            .filter(|location| !location.file.is_empty())
+            .try_for_each(|location| write!(f, " (from {location})"))
     }
 }

@@ -1,9 +1,11 @@
-//! What a minion could obtain of a pillar by inventing a grain. Its id and its labels it cannot
-//! invent.
+//! Finds the parts of a pillar tree that a minion could obtain by forging a grain.
 //!
-//! **Caveats.** Targets are parsed; templates are only searched for the word, in top files,
-//! includes, files with encrypted values, and the lines that set a key on which an external source
-//! depends.
+//! A minion reports its own grains, so pillar data that is selected by a grain is not confidential.
+//! Only the minion's id and its labels cannot be forged.
+//!
+//! **Caveats.** The targets of top files are parsed, but templates are only searched for the words
+//! `grains` and `pillarenv`. That search covers top files, includes, files with encrypted values,
+//! and lines that set a key on which an external pillar source depends.
 
 use crate::data::{Value, get, items, pairs, text};
 use crate::error::{Error, Place};
@@ -12,20 +14,23 @@ use crate::top::{self, TOP};
 use saltern_wire::pillar::LABELS_GRAIN;
 use std::fmt;
 
-/// How deep node groups are followed: one may name itself.
+/// The maximum depth to which nested node groups are followed. A limit is needed because a group
+/// may name itself.
 const GROUPS_MAX: usize = 8;
 
-/// The option that lists the keys of the pillar from which external sources make their paths.
+/// The name of the option that lists the pillar keys from which external pillar sources build their
+/// paths.
 pub const EXTERNAL_PATH_KEYS: &str = "__external_path_keys";
 
-/// A place at which a grain decides who gets pillar.
+/// A line in a pillar tree at which a grain, which a minion could forge, decides which minions get
+/// pillar data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exposure {
-    /// Where.
+    /// The file and line of the target or template tag.
     pub place: Place,
-    /// The target; for a template, `grains.NAME` or `opts.pillarenv`.
+    /// The target expression. For a template, this is `grains.NAME` or `opts.pillarenv`.
     pub target: String,
-    /// What depends on it.
+    /// The names of the SLS files that the grain selects, or a description such as "which include".
     pub sls: String,
 }
 
@@ -35,40 +40,49 @@ impl fmt::Display for Exposure {
     }
 }
 
-/// The places of the renderer's pillar tree at which a grain decides.
+/// Returns every line in the renderer's pillar tree at which a forgeable grain decides which
+/// minions get pillar data.
+///
+/// Fails if the SLS files of an environment cannot be listed. Files that cannot be read, and top
+/// files that do not render, are skipped.
 pub fn exposed(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
-    let mut found = Vec::new();
+    let mut exposures = Vec::new();
     for environment in renderer.tree().environments() {
-        // One environment that is broken must not hide what the others expose.
+        // Check the targets of the top file. A broken top file is skipped, so that it does not hide
+        // the exposures of other environments.
         for document in top::documents(renderer, &environment, TOP).unwrap_or_default() {
             for (name, targets) in pairs(&document.data) {
                 in_targets(
                     renderer,
                     &targets,
                     &|target| document.place(&[&text(&name), target]),
-                    &mut found,
+                    &mut exposures,
                 );
             }
         }
 
+        // Search the source of every SLS for template tags that read grains.
         for sls in renderer.expand(&environment, "*", &Place::default())? {
             let file = renderer.tree().sls(&environment, &sls);
             if let Ok(Some((path, source))) = &file {
-                found.extend(in_path_keys(renderer, path, source));
+                exposures.extend(in_path_keys(renderer, path, source));
             }
 
+            // In a top file or a file with encrypted values, every use of a grain counts. In other
+            // files, only the lines that list includes count.
             match file {
                 Ok(Some((path, source))) if path == TOP => {
-                    found.extend(in_template(&path, &source, "which SLS"))
+                    exposures.extend(in_template(&path, &source, "which SLS"))
                 }
                 Ok(Some((path, source))) if source.contains(PGP_BEGIN) => {
-                    found.extend(in_template(&path, &source, &sls))
+                    exposures.extend(in_template(&path, &source, &sls))
                 }
                 Ok(Some((path, source))) => {
-                    let all = in_template(&path, &source, "which include");
+                    let grain_uses = in_template(&path, &source, "which include");
                     let lines = include_lines(&source);
-                    found.extend(
-                        all.into_iter()
+                    exposures.extend(
+                        grain_uses
+                            .into_iter()
                             .filter(|exposure| lines.contains(&(exposure.place.line - 1))),
                     );
                 }
@@ -77,10 +91,11 @@ pub fn exposed(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
         }
     }
 
-    Ok(found)
+    Ok(exposures)
 }
 
-/// Finds the lines at which a grain sets a key from which an external source makes its path.
+/// Finds the template lines in `source` that use a grain to set a pillar key from which an external
+/// pillar source builds its path.
 fn in_path_keys(renderer: &Renderer, path: &str, source: &str) -> Vec<Exposure> {
     let keys = items(&renderer.option(EXTERNAL_PATH_KEYS));
     let sets_key = |line: &str| {
@@ -93,11 +108,16 @@ fn in_path_keys(renderer: &Renderer, path: &str, source: &str) -> Vec<Exposure> 
     found
 }
 
+/// Adds to `exposures` each target of a top file that depends on a forgeable grain, including
+/// targets nested under `subfilter`.
+///
+/// `targets` maps target expressions to their SLS lists. `locate` returns the source location of a
+/// target.
 fn in_targets(
     renderer: &Renderer,
     targets: &Value,
     place: &dyn Fn(&str) -> Place,
-    found: &mut Vec<Exposure>,
+    exposures: &mut Vec<Exposure>,
 ) {
     for (target, entries) in pairs(targets) {
         let target = text(&target);
@@ -106,17 +126,19 @@ fn in_targets(
             top::option(&entries, "match").map_or_else(|| "compound".into(), |kind| text(&kind));
         if trusts_grains(renderer, &kind, &target, 0) {
             let sls = entries.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
-            found.push(Exposure { place: place(&target), target, sls });
+            exposures.push(Exposure { place: place(&target), target, sls });
         } else if let Some(inner) = top::option(&entries, "subfilter") {
-            in_targets(renderer, &inner, &|_| place(&target), found);
+            in_targets(renderer, &inner, &|_| place(&target), exposures);
         }
     }
 }
 
+/// Returns whether `target`, read by Salt's matcher `kind`, depends on a grain that a minion could
+/// forge. `depth` is the number of node groups followed so far.
 fn trusts_grains(renderer: &Renderer, kind: &str, target: &str, depth: usize) -> bool {
     match kind {
         "grain" | "grain_pcre" => !is_proven(words(target).next().unwrap_or_default()),
-        // The addresses are grains.
+        // A subnet is matched against the `ipv4` and `ipv6` grains.
         "ipcidr" => true,
         "nodegroup" if depth < GROUPS_MAX => {
             let group = get(&renderer.option("nodegroups"), target).unwrap_or_default();
@@ -136,25 +158,30 @@ fn trusts_grains(renderer: &Renderer, kind: &str, target: &str, depth: usize) ->
     }
 }
 
+/// Finds the lines of the template `source` that have a Jinja tag and mention a forgeable grain or
+/// `pillarenv`. `sls` describes the pillar data that these lines select.
 fn in_template(path: &str, source: &str, sls: &str) -> Vec<Exposure> {
-    let tags =
+    let tag_lines =
         (1..).zip(source.lines()).filter(|(_, text)| text.contains("{%") || text.contains("{{"));
 
     let exposure = |(line, text): (usize, &str)| {
-        let mut read =
+        let mut grain_names =
             text.split("grains").skip(1).filter_map(|rest| words(rest).find(|word| *word != "get"));
-        let grain = read.find(|grain| !is_proven(grain)).map(|grain| format!("grains.{grain}"));
+        let grain =
+            grain_names.find(|grain| !is_proven(grain)).map(|grain| format!("grains.{grain}"));
         let target =
             grain.or_else(|| text.contains("pillarenv").then(|| "opts.pillarenv".into()))?;
         Some(Exposure { place: Place { file: path.into(), line }, target, sls: sls.into() })
     };
-    tags.filter_map(exposure).collect()
+    tag_lines.filter_map(exposure).collect()
 }
 
+/// Splits `text` into words made of letters, digits, `_`, `-` and `*`.
 fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && !"_-*".contains(c)).filter(|word| !word.is_empty())
 }
 
+/// Returns whether `grain` is the minion's id or its labels, which a minion cannot forge.
 fn is_proven(grain: &str) -> bool {
     ["id", LABELS_GRAIN].contains(&grain)
 }

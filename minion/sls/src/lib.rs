@@ -1,23 +1,23 @@
-//! The state engine: a tree of SLS files in, ordered calls of state functions out, as stock Salt
-//! would make them.
+//! The state engine. It turns a tree of SLS files into the same ordered calls of state functions
+//! that stock Salt would make.
 //!
 //! ```text
 //!   Tree ── render ──▶ data ── top ──▶ which SLS ── compile ──▶ Low ── Run::next ──▶ Call
-//!           Jinja, YAML   │                         include, extend,      ▲            │  the caller performs it
-//!                         └── pillar                requisites, order     └─ Outcome ◀─┘
+//!           Jinja, YAML   │                         include, extend,      ▲            │ run by
+//!                         └── pillar                requisites, order     └─ Outcome ◀─┘ caller
 //! ```
 //!
-//! **Invariants.** The aim is the same text, data and order as Salt's, not similar ones: a
-//! different line restarts a service. The crate touches no file, process or clock: files come from
-//! a [`Tree`], everything else from a [`Host`] or as the [`run::Outcome`] of a call. An [`Error`]
-//! names the file and line that the author wrote, not those of rendered text.
+//! **Invariants.** Text, data and order must be identical to Salt's, because one different line in
+//! a managed file restarts a service. The crate uses no file system, process or clock. Files come
+//! from a [`Tree`], and all other input comes from a [`Host`] or as the [`run::Outcome`] of a call.
+//! An [`Error`] names the file and line that the author wrote, not a line of the rendered text.
 //!
-//! **It refuses** renderers other than `jinja`, `yaml` and `json`, unless the host runs them: their
-//! source may happen to be valid YAML.
+//! Renderers other than `jinja`, `yaml` and `json` are rejected unless the host runs them. Ignoring
+//! such a renderer would be unsafe, because its source may happen to be valid YAML.
 //!
-//! **Caveats.** A tree is trusted. Templates are bounded in steps and depth against mistakes, not
-//! in memory against malice: masters render in processes of their own.
-//! `jepsen/salt/cases/known.txt` lists each recorded answer of Salt that differs here.
+//! **Caveats.** The tree is trusted. Templates have limits on steps and depth, which catch
+//! mistakes. Their memory is not limited, so masters render in separate processes.
+//! `jepsen/salt/cases/known.txt` lists the recorded cases in which this crate differs from Salt.
 
 pub mod compile;
 pub mod data;

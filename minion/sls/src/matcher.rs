@@ -1,10 +1,12 @@
-//! Whether a target of a top file means this minion.
+//! Decides whether a target in a top file matches this minion.
 //!
-//! The targets of jobs (`saltern_wire::target`) come from the network and know ids and grains only.
-//! These come from a trusted tree, and have all of Salt's kinds: pillar, subnets, node groups, and
-//! regular expressions with look-around. The grains that they match are the minion's own choice, so
-//! each target has a budget of steps, and spending it is an error. On a master, the worker process
-//! bounds the memory.
+//! This matcher is separate from the one for jobs (`saltern_wire::target`), whose targets come from
+//! the network and support only ids and grains. Top files come from a trusted tree, and may use all
+//! of Salt's target types: pillar, subnets, node groups, and regular expressions with look-around.
+//!
+//! The minion chooses the grains that are matched, so it could make a match expensive. Each target
+//! therefore has a budget of steps, and exceeding it is an error. On a master, the worker process
+//! limits the memory.
 
 use crate::data::{Value, ValueKind, find, get, items, pairs, text};
 use fancy_regex::{Error as RegexError, RegexBuilder};
@@ -14,21 +16,27 @@ use std::iter::Peekable;
 use std::net::IpAddr;
 use std::str::SplitWhitespace;
 
-/// How deep brackets and node groups nest: a node group may name itself.
+/// The maximum nesting depth of brackets and node groups in a target. A limit is needed because a
+/// node group may name itself.
 const DEPTH_MAX: usize = 32;
 
-/// Steps to visit one value, and to compile a regular expression.
+/// The cost of visiting one value, in steps of the matching budget.
 const VALUE_STEPS: u64 = 16;
+/// The cost of compiling a regular expression, in steps of the matching budget.
 const COMPILE_STEPS: u64 = 5_000;
 
-/// How often a regular expression may backtrack, in its first and its second attempt. The engine
-/// does not say how many it used, so each attempt is charged in full.
+/// The backtracking limits for the first and the second attempt to match a regular expression.
+///
+/// The regex engine does not report how often it backtracked, so each attempt is charged its full
+/// limit.
 const BACKTRACKS: [usize; 2] = [1_000, 1_000_000];
 
-/// Compares a pattern with a text.
+/// A function that returns whether a pattern (first argument) matches a text (second argument), and
+/// charges the work to the budget.
 type Compare = fn(&str, &str, &mut Budget) -> Result<bool, String>;
 
-/// The kinds of targets, each with its letter in a compound one.
+/// The letters that prefix a word of a compound target, as in `G@os:Debian`, each with the name of
+/// the matcher that it selects.
 const LETTERS: [(char, &str); 8] = [
     ('G', "grain"),
     ('P', "grain_pcre"),
@@ -40,18 +48,23 @@ const LETTERS: [(char, &str); 8] = [
     ('N', "nodegroup"),
 ];
 
+/// The words of a compound target that have not been parsed yet.
 type Words<'a> = Peekable<SplitWhitespace<'a>>;
 
-/// What targets are matched against.
+/// The data of one minion against which the targets of a top file are matched.
 pub(crate) struct Matcher<'a> {
     pub id: String,
     pub grains: &'a Value,
     pub pillar: &'a Value,
+    /// The `nodegroups` option: a map from group names to their targets.
     pub nodegroups: Value,
 }
 
 impl Matcher<'_> {
-    /// `delimiter` divides the path of a grain or pillar key.
+    /// Returns whether `target` matches this minion. `kind` names Salt's matcher, such as `glob` or
+    /// `compound`. `delimiter` separates the parts of a grain or pillar key.
+    ///
+    /// Fails if the matcher is unknown, or if the target is malformed or too expensive to match.
     pub(crate) fn matches(
         &self,
         kind: &str,
@@ -61,6 +74,8 @@ impl Matcher<'_> {
         self.nested(kind, target, delimiter, 0, &mut Budget::full())
     }
 
+    /// Returns whether `target`, read by Salt's matcher `kind`, matches this minion. `depth` is the
+    /// current nesting of brackets and node groups.
     fn nested(
         &self,
         kind: &str,
@@ -69,9 +84,11 @@ impl Matcher<'_> {
         depth: usize,
         budget: &mut Budget,
     ) -> Result<bool, String> {
-        // The pattern after a delimiter that is not the dividing one need not compile.
+        // A `key:pattern` target is split at each delimiter in turn. A wrong split may give a
+        // pattern that does not compile, which only counts as no match.
         let regex: Compare =
             |pattern, text, budget| Ok(begins_with(pattern, text, budget)?.unwrap_or(false));
+
         Ok(match kind {
             "glob" => fits(target, &self.id, budget)?,
             "pcre" => begins_with(target, &self.id, budget)??,
@@ -90,11 +107,12 @@ impl Matcher<'_> {
             "ipcidr" => {
                 let network = network(target)
                     .ok_or_else(|| format!("'{target}' is no address and no network"))?;
-                let own = ["ipv4", "ipv6"].into_iter().filter_map(|grain| get(self.grains, grain));
-                let mut own = own
+                let address_lists =
+                    ["ipv4", "ipv6"].into_iter().filter_map(|grain| get(self.grains, grain));
+                let mut addresses = address_lists
                     .flat_map(|list| items(&list))
                     .filter_map(|address| text(&address).parse().ok());
-                own.any(|address: IpAddr| network.contains(&address))
+                addresses.any(|address: IpAddr| network.contains(&address))
             }
             "nodegroup" => {
                 let Some(group) = get(&self.nodegroups, target) else { return Ok(false) };
@@ -102,25 +120,26 @@ impl Matcher<'_> {
                 let is_id = |word: &String| {
                     !word.contains(['@', ' ']) && !["and", "or", "not"].contains(&word.as_str())
                 };
-                self.nested(
-                    "compound",
-                    &words.join(if words.iter().all(is_id) { " or " } else { " " }),
-                    ":",
-                    depth + 1,
-                    budget,
-                )?
+
+                // A group is either a list of minion ids or the words of a compound target.
+                let separator = if words.iter().all(is_id) { " or " } else { " " };
+                self.nested("compound", &words.join(separator), ":", depth + 1, budget)?
             }
             "compound" => {
                 let mut words = target.split_whitespace().peekable();
-                let found = self.any(&mut words, depth, budget)?;
-                words.next().map_or(Ok(found), |word| {
-                    Err(format!("expected 'and' or 'or' before '{word}'"))
-                })?
+                let matched = self.any(&mut words, depth, budget)?;
+                if let Some(word) = words.next() {
+                    return Err(format!("expected 'and' or 'or' before '{word}'"));
+                }
+                matched
             }
             _ => return Err(format!("the matcher '{kind}' is not built in")),
         })
     }
 
+    /// Consumes and evaluates operands of a compound target that are joined by `and` and `or`.
+    ///
+    /// `and` binds more tightly than `or`, and `a not b` means `a and not b`.
     fn any(
         &self,
         words: &mut Words<'_>,
@@ -141,6 +160,8 @@ impl Matcher<'_> {
         }
     }
 
+    /// Consumes and evaluates one operand of a compound target: a negation, an expression in
+    /// brackets, or a single target such as `G@os:Debian`.
     fn word(
         &self,
         words: &mut Words<'_>,
@@ -156,13 +177,15 @@ impl Matcher<'_> {
             None | Some("and" | "or" | ")") => Err("an operator lacks its target".into()),
             Some("not") => Ok(!self.word(words, depth + 1, budget)?),
             Some("(") => {
-                let found = self.any(words, depth + 1, budget)?;
-                words
-                    .next_if_eq(&")")
-                    .map(|_| found)
-                    .ok_or_else(|| "a bracket is not closed".into())
+                let matched = self.any(words, depth + 1, budget)?;
+                match words.next_if_eq(&")") {
+                    Some(_) => Ok(matched),
+                    None => Err("a bracket is not closed".into()),
+                }
             }
             Some(word) => {
+                // The prefix before `@` is a matcher's letter, optionally followed by a custom
+                // delimiter. A word without such a prefix is a glob on the minion id.
                 let (prefix, target) = word
                     .split_once('@')
                     .filter(|(prefix, _)| prefix.len() <= 2)
@@ -181,7 +204,8 @@ impl Matcher<'_> {
     }
 }
 
-/// An address, alone or with the length or mask of its network.
+/// Parses an IP address, optionally followed by `/` and a prefix length or a netmask. Returns
+/// `None` if `text` has neither form.
 pub(crate) fn network(text: &str) -> Option<IpNet> {
     let Some((address, mask)) = text.split_once('/') else {
         return text.parse::<IpAddr>().ok().map(IpNet::from);
@@ -191,25 +215,30 @@ pub(crate) fn network(text: &str) -> Option<IpNet> {
         .or_else(|| IpNet::with_netmask(address.parse().ok()?, mask.parse().ok()?).ok())
 }
 
+/// Returns the error message for a target that has exceeded its matching budget.
 fn too_expensive(over: OverBudget) -> String {
     TargetError::Cost(over).to_string()
 }
 
-/// Returns whether `text` fits the glob `pattern`.
+/// Returns whether `text` matches the glob `pattern`. Fails if the budget runs out.
 fn fits(pattern: &str, text: &str, budget: &mut Budget) -> Result<bool, String> {
     budget.spend(pattern.len() as u64).map_err(too_expensive)?;
     Glob::new(pattern).matches_within(text, budget).map_err(too_expensive)
 }
 
-/// Returns whether `pattern` matches at the start of `text`. The inner error says why `pattern`
-/// does not compile, and the outer one why matching did not finish.
+/// Returns whether the regular expression `pattern` matches at the start of `text`.
+///
+/// The inner error means that `pattern` does not compile. The outer error means that matching was
+/// too expensive.
 fn begins_with(
     pattern: &str,
     text: &str,
     budget: &mut Budget,
 ) -> Result<Result<bool, String>, String> {
     let anchored = format!(r"\A(?:{pattern})");
-    let mut cause = String::new();
+    let mut last_error = String::new();
+
+    // Try a small backtracking limit first, because each attempt is charged its full limit.
     for backtracks in BACKTRACKS {
         budget
             .spend(COMPILE_STEPS + (backtracks + pattern.len() + text.len()) as u64)
@@ -220,16 +249,22 @@ fn begins_with(
             .build()
             .and_then(|regex| regex.is_match(text))
         {
-            Ok(found) => return Ok(Ok(found)),
-            Err(RegexError::RuntimeError(error)) => cause = error.to_string(),
+            Ok(matched) => return Ok(Ok(matched)),
+            Err(RegexError::RuntimeError(error)) => last_error = error.to_string(),
             Err(error) => return Ok(Err(error.to_string())),
         }
     }
 
-    Err(format!("the regular expression is too expensive for this text ({cause}): simplify it"))
+    Err(format!(
+        "the regular expression is too expensive for this text ({last_error}): simplify it"
+    ))
 }
 
-/// Whether `path:pattern` is found in `data`. Each delimiter may be the one between the two.
+/// Returns whether a target of the form `path:pattern` matches the grains or pillar in `data`,
+/// ignoring case.
+///
+/// Both the path and the pattern may contain the delimiter, so the target is split at each
+/// delimiter in turn.
 fn holds(
     data: &Value,
     target: &str,
@@ -241,14 +276,14 @@ fn holds(
         budget.spend(VALUE_STEPS + target.len() as u64).map_err(too_expensive)?;
         let path = &target[..at];
         let pattern = &target[at + delimiter.len()..];
-        let found: Vec<Value> = match path {
+        let values_at_path: Vec<Value> = match path {
             "*" => pairs(data).into_iter().map(|(_, value)| value).collect(),
             path => find(data, &path.into(), delimiter).into_iter().collect(),
         };
 
         let lower_pattern = pattern.to_lowercase();
-        for value in found.iter().flat_map(items) {
-            // A map matches by one of its keys, or by the rest of the target as a path into it.
+        for value in values_at_path.iter().flat_map(items) {
+            // A map matches if one of its keys does. Any other value is compared itself.
             let is_map = value.kind() == ValueKind::Map;
             let candidates = if is_map {
                 pairs(&value).into_iter().map(|(key, _)| key).collect()
@@ -264,6 +299,7 @@ fn holds(
                 }
             }
 
+            // The pattern may also be a further `path:pattern` within the map.
             if is_map && holds(&value, pattern, delimiter, compare, budget)? {
                 return Ok(true);
             }

@@ -1,7 +1,8 @@
-//! A minion's pillar from a pillar tree: top file, includes, merging.
+//! Builds a minion's pillar from a pillar tree. The top file selects SLS files, which are rendered
+//! and merged together with their includes.
 //!
-//! **Invariants.** One file that does not render fails the whole pillar: a part of it would look
-//! like the whole to a state.
+//! **Invariants.** If one file does not render, the whole pillar fails. A state could not tell a
+//! partial pillar from a complete one.
 
 pub use crate::exposure::{EXTERNAL_PATH_KEYS, Exposure, exposed};
 pub use crate::jinja::MINE_FUNCTIONS;
@@ -27,33 +28,36 @@ pub const HOST_FUNCTIONS: [&str; 7] = [
     "file.directory_exists",
 ];
 
-/// Data of a pillar, and the files that it was merged from.
+/// Merged pillar data, together with the files that it came from.
 #[derive(Clone)]
 pub struct Merged {
-    /// A map.
+    /// The pillar data, which is always a map.
     pub data: Value,
-    /// In the order of merging.
+    /// The files that contributed to the data, in the order in which they were merged.
     pub sources: Vec<Source>,
 }
 
-/// A file that went into a pillar.
+/// An SLS file that was merged into a pillar.
 #[derive(Clone)]
 pub struct Source {
-    /// Its environment.
+    /// The pillar environment that contains the file.
     pub environment: String,
-    /// The includes and the target that led to it, the nearest first.
+    /// The locations of the includes and of the top file's target that led to the file, the nearest
+    /// first.
     pub via: Vec<Place>,
     document: Rc<Document>,
-    /// The keys under which includes put it.
+    /// The path of keys under which the `key` options of includes have nested the file's data.
     below: Vec<String>,
 }
 
 impl Source {
-    /// What this file says of a key like `a:b`, and where.
+    /// Returns the location and the value with which this file sets a pillar key such as `a:b`.
+    /// Returns `None` if this file does not set the key.
     pub fn says(&self, key: &str) -> Option<(Place, Value)> {
-        let value = find(&nest(&self.below, own_data(&self.document).ok()?), &key.into(), ":")?;
-        let within: Vec<&str> = key.split(':').skip(self.below.len()).collect();
-        Some((self.document.deep_place(&within), value))
+        let data = nest(&self.below, own_data(&self.document).ok()?);
+        let value = find(&data, &key.into(), ":")?;
+        let keys_in_file: Vec<&str> = key.split(':').skip(self.below.len()).collect();
+        Some((self.document.deep_place(&keys_in_file), value))
     }
 }
 
@@ -62,39 +66,50 @@ impl Merged {
         Self { data: Map::value(IndexMap::new(), true), sources: Vec::new() }
     }
 
+    /// Merges `over` into this pillar, giving precedence to `over`.
     fn add(&mut self, over: Self, strategy: Strategy) {
         strategy.apply(&self.data, &over.data);
         self.sources.extend(over.sources);
     }
 
+    /// Records that all files of this pillar were reached through the include or target at
+    /// `location`.
     fn reached_from(mut self, place: &Place) -> Self {
         self.sources.iter_mut().for_each(|source| source.via.push(place.clone()));
         self
     }
 }
 
-/// Renders the pillar tree of `renderer`, in all environments or in `only` one.
+/// Renders the pillar tree of `renderer`, in the environment `only` or else in all environments.
 ///
-/// The renderer's own pillar is that of the command line: templates see it, and it is laid over the
-/// result.
+/// The renderer's own pillar is the one given on the command line. Templates can read it, and it is
+/// merged over the result.
+///
+/// Fails in the same cases as [`gather`].
 pub fn render(renderer: &Renderer, only: Option<&str>) -> Result<Value, Error> {
-    let lists = renderer.option("pillar_merge_lists").is_true();
-    Ok(update(&gather(renderer, only)?.data, renderer.pillar(), lists))
+    let merge_lists = renderer.option("pillar_merge_lists").is_true();
+    Ok(update(&gather(renderer, only)?.data, renderer.pillar(), merge_lists))
 }
 
-/// Lays the map `over` on the map `under`, as the map `options` says that sources of pillar are
-/// merged.
+/// Merges the map `over` into the map `under` in place, by the pillar merging strategy that
+/// `options` configures.
+///
+/// Fails if `pillar_source_merging_strategy` names an unsupported strategy.
 pub fn merge(options: &Value, under: &Value, over: &Value) -> Result<(), Error> {
     strategy(options).map(|strategy| strategy.apply(under, over))
 }
 
-/// A copy of `pillar` with the pillar of the command line laid over it. With `lists`, lists are
-/// joined.
-pub fn with_given(pillar: &Value, given: &Value, lists: bool) -> Value {
-    update(&deep_copy(pillar), given, lists)
+/// Returns a copy of `pillar` with `overrides`, the pillar from the command line, merged over it.
+/// If `merge_lists` is set, lists are joined instead of replaced.
+pub fn with_given(pillar: &Value, overrides: &Value, merge_lists: bool) -> Value {
+    update(&deep_copy(pillar), overrides, merge_lists)
 }
 
-/// What the files of the tree give, without the renderer's own pillar.
+/// Renders and merges the pillar files that the top file selects, in the environment `only` or else
+/// in all environments. The pillar from the command line is not merged into the result.
+///
+/// Fails if `only` is not a known environment, if the merging strategy is unsupported, or if a file
+/// is missing or does not render.
 pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> {
     if let Some(unknown) =
         only.filter(|only| !renderer.tree().environments().iter().any(|known| known == only))
@@ -103,23 +118,29 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> 
             .refuse(format!("the pillar has no environment '{unknown}': see pillar_roots")));
     }
 
+    // The minion chooses its grains, so templates must treat them as untrusted input.
     renderer.distrust_minion();
     let strategy = strategy(&renderer.minion().options)?;
     let mut files = Files { renderer, strategy, rendered: HashMap::new() };
     let mut pillar = Merged::empty();
     let mut seen = HashSet::new();
+
+    // Within each environment, merge the files in the order that the top file's `order` options
+    // give.
     let mut selected = top::select_pillar(renderer, only)?;
     for environment in selected.chunk_by_mut(|a, b| a.environment == b.environment) {
-        environment.sort_by_key(|wanted| wanted.order);
+        environment.sort_by_key(|selection| selection.order);
     }
 
-    for wanted in selected {
-        if seen.insert((wanted.environment.clone(), wanted.sls.clone())) {
-            for sls in renderer.expand(&wanted.environment, &wanted.sls, &wanted.place)? {
-                // An include may have rendered it with defaults, which do not count here.
-                files.rendered.remove(&(wanted.environment.clone(), sls.clone()));
-                let file = files.one(&Wanted { sls, ..wanted.clone() }, &Value::UNDEFINED)?;
-                pillar.add(file.reached_from(&wanted.place), strategy);
+    // Merge each selected SLS once, even if several targets list it.
+    for selection in selected {
+        if seen.insert((selection.environment.clone(), selection.sls.clone())) {
+            for sls in renderer.expand(&selection.environment, &selection.sls, &selection.place)? {
+                // An include may already have rendered this file with `defaults`, which must not
+                // apply here.
+                files.rendered.remove(&(selection.environment.clone(), sls.clone()));
+                let file = files.one(&Wanted { sls, ..selection.clone() }, &Value::UNDEFINED)?;
+                pillar.add(file.reached_from(&selection.place), strategy);
             }
         }
     }
@@ -127,57 +148,67 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<Merged, Error> 
     Ok(pillar)
 }
 
+/// Returns the pillar merging strategy that `options` configures. Fails if the strategy is
+/// unsupported.
 fn strategy(options: &Value) -> Result<Strategy, Error> {
-    let [name, lists] = ["pillar_source_merging_strategy", "pillar_merge_lists"]
+    let [name, merge_lists] = ["pillar_source_merging_strategy", "pillar_merge_lists"]
         .map(|key| get(options, key).unwrap_or_default());
-    let strategy = Strategy::named(name.as_str(), lists.is_true());
-    strategy.map_err(|cause| Place::default().refuse(cause))
+    let strategy = Strategy::named(name.as_str(), merge_lists.is_true());
+    strategy.map_err(|reason| Place::default().refuse(reason))
 }
 
-/// The data of a file without its includes.
+/// Returns the data of a pillar file without its `include` key.
 fn own_data(document: &Document) -> Result<Value, Error> {
     let own = document.entries()?.into_iter().filter(|(key, _)| key.as_str() != Some("include"));
     Ok(Map::value(own.collect(), true))
 }
 
+/// Wraps `data` in nested maps. The keys `a` and `b` give `{a: {b: data}}`.
 fn nest(keys: &[String], data: Value) -> Value {
     keys.iter().rfold(data, |inner, key| Map::value([(key.as_str().into(), inner)].into(), true))
 }
 
-/// The variables by which a template decides what a minion may get. An include can come from a
-/// grain, with its `defaults`.
+/// The template variables that the `defaults` of an include must not override.
+///
+/// Templates rely on these variables to decide which data a minion gets. A template may build an
+/// include and its `defaults` from a grain, which would let the minion forge them.
 const TRUSTED: [&str; 5] = ["grains", "opts", "pillar", "salt", "saltenv"];
 
+/// A loader that renders pillar files, follows their includes and caches the results.
 struct Files<'a> {
     renderer: &'a Renderer,
     strategy: Strategy,
-    /// By environment and name. Includes render a file once, which also ends includes that go in a
-    /// circle.
+    /// The files rendered so far, by environment and SLS name. Includes render each file only once,
+    /// which also stops include cycles.
     rendered: HashMap<(String, String), Merged>,
 }
 
 impl Files<'_> {
-    /// The merged data of the files that `wanted` means.
-    fn all(&mut self, wanted: &Wanted, defaults: &Value) -> Result<Merged, Error> {
+    /// Renders and merges all pillar files that match the SLS name or glob in `selection`.
+    /// `defaults` are extra template variables.
+    fn all(&mut self, selection: &Wanted, defaults: &Value) -> Result<Merged, Error> {
         let mut data = Merged::empty();
-        for sls in self.renderer.expand(&wanted.environment, &wanted.sls, &wanted.place)? {
-            data.add(self.one(&Wanted { sls, ..wanted.clone() }, defaults)?, self.strategy);
+        for sls in self.renderer.expand(&selection.environment, &selection.sls, &selection.place)? {
+            data.add(self.one(&Wanted { sls, ..selection.clone() }, defaults)?, self.strategy);
         }
         Ok(data)
     }
 
-    fn one(&mut self, wanted: &Wanted, defaults: &Value) -> Result<Merged, Error> {
-        let name = (wanted.environment.clone(), wanted.sls.clone());
+    /// Renders the pillar file that `selection` names, and merges it with the files that it
+    /// includes. `defaults` are extra template variables.
+    fn one(&mut self, selection: &Wanted, defaults: &Value) -> Result<Merged, Error> {
+        let name = (selection.environment.clone(), selection.sls.clone());
         if let Some(data) = self.rendered.get(&name) {
             return Ok(data.clone());
         }
-        let Some(document) = self.renderer.sls(&wanted.environment, &wanted.sls, defaults)? else {
-            let missing = missing_sls(&wanted.environment, &wanted.sls, &wanted.place);
-            return if wanted.ignore_missing { Ok(Merged::empty()) } else { Err(missing) };
+        let Some(document) = self.renderer.sls(&selection.environment, &selection.sls, defaults)?
+        else {
+            let missing = missing_sls(&selection.environment, &selection.sls, &selection.place);
+            return if selection.ignore_missing { Ok(Merged::empty()) } else { Err(missing) };
         };
 
         let document = Rc::new(document);
-        let environment = wanted.environment.clone();
+        let environment = selection.environment.clone();
         let source = Source {
             environment,
             via: Vec::new(),
@@ -185,12 +216,14 @@ impl Files<'_> {
             below: Vec::new(),
         };
 
+        // Cache the file's own data before following its includes, so that a cycle ends here.
         let own = Merged { data: own_data(&document)?, sources: vec![source] };
         self.rendered.insert(name.clone(), own.clone());
         if get(&document.data, "include").is_none() {
             return Ok(own);
         }
 
+        // Merge the included files. An include is either a name or a map `{name: options}`.
         document.check_includes()?;
         let mut data = Merged::empty();
         let place = document.place(&["include"]);
@@ -199,24 +232,29 @@ impl Files<'_> {
                 pairs(&include).into_iter().next().unwrap_or((include, Value::UNDEFINED));
             let sls = resolve_include(&document.path, &text(&sls)).unwrap_or_else(|| text(&sls));
             let include =
-                Wanted { sls, place: place.clone(), ignore_missing: false, ..wanted.clone() };
-            let given = get(&options, "defaults").unwrap_or_else(|| defaults.clone());
-            if let Some(name) = TRUSTED.into_iter().find(|name| get(&given, *name).is_some()) {
+                Wanted { sls, place: place.clone(), ignore_missing: false, ..selection.clone() };
+
+            // The `defaults` option passes template variables to the included file.
+            let include_defaults = get(&options, "defaults").unwrap_or_else(|| defaults.clone());
+            if let Some(name) =
+                TRUSTED.into_iter().find(|name| get(&include_defaults, *name).is_some())
+            {
                 return Err(place.refuse(format!(
                     "the defaults of an include cannot set '{name}': choose another name"
                 )));
             }
 
-            let mut included = self.all(&include, &given)?;
+            let mut included = self.all(&include, &include_defaults)?;
+
+            // The `key` option nests the included data under a path such as `a:b`.
             if let Some(key) =
                 get(&options, "key").filter(|key| key.is_true() && included.data.is_true())
             {
                 let keys: Vec<String> = text(&key).split(':').map(str::to_owned).collect();
                 included.data = nest(&keys, included.data);
-                included
-                    .sources
-                    .iter_mut()
-                    .for_each(|source| source.below = [&keys[..], &source.below].concat());
+                for source in &mut included.sources {
+                    source.below = [&keys[..], &source.below].concat();
+                }
             }
 
             data.add(included.reached_from(&place), self.strategy);
@@ -226,6 +264,7 @@ impl Files<'_> {
             return Ok(own);
         }
 
+        // The including file takes precedence over its includes, unless an option reverses that.
         let includes_win = self.renderer.option("pillar_includes_override_sls").is_true();
         let (mut under, over) = if includes_win {
             (Merged { data: deep_copy(&own.data), ..own }, data)

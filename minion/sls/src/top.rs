@@ -1,7 +1,8 @@
-//! Top files: which SLS of which environment a minion gets.
+//! Evaluates top files, which assign the SLS files of each environment to minions.
 //!
-//! Top files of several environments are merged as by Salt's default strategy: that of `base` may
-//! speak for all environments, another one only for its own, and only if `base` did not.
+//! The top files of several environments are merged by Salt's default strategy. The top file of
+//! `base` may define targets for any environment. Another top file may define targets only for its
+//! own environment, and only if the top file of `base` defined none for it.
 
 use crate::data::{Value, ValueKind, get, items, pairs, text};
 use crate::error::{Error, ErrorKind, Place};
@@ -9,55 +10,73 @@ use crate::jinja::{Document, Renderer};
 use crate::tree::BASE;
 use indexmap::IndexMap;
 
-/// The usual name of the top file.
+/// The default file name of the top file.
 pub const TOP: &str = "top.sls";
 
-/// The option that lists the environments whose top file of the pillar is not merged with that of
-/// `base`.
+/// The name of the option that lists the pillar environments whose top files are not merged with
+/// the top file of `base`.
 pub const UNMERGED_PILLAR_TOPS: &str = "__unmerged_pillar_tops";
 
-/// The option by which `pillarenv` only picks among what the minion gets without it. Unset, it
-/// picks the top file, as in Salt.
+/// The name of the option that restricts `pillarenv` to selecting from the pillar files that the
+/// minion would also get without `pillarenv`.
+///
+/// If the option is not set, `pillarenv` selects which environment's top file is used, as in Salt.
 pub const PILLARENV_NARROWS: &str = "__pillarenv_narrows";
 
-/// An SLS, or a pattern of them, that is asked for.
+/// An SLS name, or a glob of names, that a top file, an include or a job has selected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// Its environment.
+    /// The environment that contains the SLS.
     pub environment: String,
-    /// Its name, with dots.
+    /// The dotted name of the SLS, such as `nginx.config`, or a glob of such names.
     pub sls: String,
-    /// Where it is asked for.
+    /// The location of the target or include that selects the SLS.
     pub place: Place,
-    /// Whether a pillar may lack it.
+    /// Whether a missing pillar file is skipped instead of being an error.
     pub ignore_missing: bool,
-    /// A pillar merges those with a higher number later.
+    /// The merge order of a pillar file. Files with a higher number are merged later.
     pub order: i64,
 }
 
-/// The targets of one environment, each with its entries.
+/// The targets that top files define for one environment. Each target expression maps to its
+/// location and its entries (SLS names and options).
 type Targets = IndexMap<String, (Place, Vec<Value>)>;
 
-/// What the top files at `path` give to the renderer's minion, in all environments or in `only`
-/// one.
+/// Returns the SLS files that the top files at `path` assign to the renderer's minion, in the
+/// environment `only` or else in all environments.
+///
+/// Fails if a top file cannot be read or rendered, has the wrong structure, or contains an invalid
+/// target.
 pub fn select(renderer: &Renderer, path: &str, only: Option<&str>) -> Result<Vec<Wanted>, Error> {
     let environments =
         only.map_or_else(|| renderer.tree().environments(), |only| vec![only.into()]);
-    let merged = merge_tops(environments, only.is_none(), |home| documents(renderer, home, path))?;
+    let merged = merge_tops(environments, only.is_none(), |environment| {
+        documents(renderer, environment, path)
+    })?;
     match_targets(renderer, merged)
 }
 
-/// The same for a pillar, whose top files decide what a minion may know.
+/// Returns the pillar files that the pillar's top files assign to the renderer's minion, in the
+/// environment `only` or else in all environments.
+///
+/// These top files decide which confidential data a minion gets. Each is therefore checked for
+/// targets that the minion could have injected through a grain.
 pub(crate) fn select_pillar(renderer: &Renderer, only: Option<&str>) -> Result<Vec<Wanted>, Error> {
-    let checked_documents = |home: &str| -> Result<Vec<Document>, Error> {
-        let documents = documents(renderer, home, TOP)?;
+    let checked_documents = |environment: &str| -> Result<Vec<Document>, Error> {
+        let documents = documents(renderer, environment, TOP)?;
         documents.iter().try_for_each(Document::check_targets)?;
         Ok(documents)
     };
-    if let Some(only) = only.filter(|_| !renderer.option(PILLARENV_NARROWS).is_true()) {
+
+    // As in Salt, `pillarenv` selects the top file of its own environment.
+    if let Some(only) = only
+        && !renderer.option(PILLARENV_NARROWS).is_true()
+    {
         return match_targets(renderer, merge_tops(vec![only.into()], false, checked_documents)?);
     }
 
+    // Otherwise merge the top files as if no environment had been requested, and narrow the result
+    // afterwards.
     let unmerged = items(&renderer.option(UNMERGED_PILLAR_TOPS));
     let is_merged = |name: &str| !unmerged.contains(&name.into());
     let mut environments = renderer.tree().environments();
@@ -67,7 +86,8 @@ pub(crate) fn select_pillar(renderer: &Renderer, only: Option<&str>) -> Result<V
 
     if let Some(only) = only {
         merged.retain(|name, _| name == only);
-        // An empty pillar would pass for all that the environment has for this minion.
+        // Fail instead of returning an empty pillar, which would look as if the environment had no
+        // data for this minion.
         if merged.is_empty() && !is_merged(only) {
             return Err(Place::default().refuse(format!(
                 "the top.sls of base does not name the environment '{only}', \
@@ -80,25 +100,30 @@ pub(crate) fn select_pillar(renderer: &Renderer, only: Option<&str>) -> Result<V
     match_targets(renderer, merged)
 }
 
-/// Merges the top files of `environments` into the targets of each environment. That of `base`
-/// speaks for others if `base_rules`.
+/// Merges the top files of `environments`, and returns the targets of each environment.
+///
+/// If `base_defines_others` is set, the top file of `base` may define targets for other
+/// environments, whose own top files are then skipped.
 fn merge_tops(
     mut environments: Vec<String>,
-    base_rules: bool,
+    base_defines_others: bool,
     documents_of: impl Fn(&str) -> Result<Vec<Document>, Error>,
 ) -> Result<IndexMap<String, Targets>, Error> {
+    // Read `base` first. Skip the top file of an environment that already has targets.
     environments.sort_by_key(|environment| environment != BASE);
     let mut merged: IndexMap<String, Targets> = IndexMap::new();
-    for home in environments {
-        if merged.contains_key(&home) {
+    for top_environment in environments {
+        if merged.contains_key(&top_environment) {
             continue;
         }
 
-        for document in documents_of(&home)? {
+        for document in documents_of(&top_environment)? {
+            // Each top-level key except `include` names an environment.
             for (environment, targets) in document.entries()? {
                 let environment = text(&environment);
                 if environment == "include"
-                    || (environment != home && (home != BASE || !base_rules))
+                    || (environment != top_environment
+                        && (top_environment != BASE || !base_defines_others))
                 {
                     continue;
                 }
@@ -109,11 +134,11 @@ fn merge_tops(
                 }
 
                 for (target, entries) in pairs(&targets) {
-                    let place = document.place(&[&environment, &text(&target)]);
+                    let location = document.place(&[&environment, &text(&target)]);
                     merged
                         .entry(environment.clone())
                         .or_default()
-                        .insert(text(&target), (place, items(&entries)));
+                        .insert(text(&target), (location, items(&entries)));
                 }
             }
         }
@@ -122,24 +147,29 @@ fn merge_tops(
     Ok(merged)
 }
 
-/// Returns the entries of the targets that mean the renderer's minion.
+/// Returns the SLS files listed under the targets that match the renderer's minion.
 fn match_targets(
     renderer: &Renderer,
     merged: IndexMap<String, Targets>,
 ) -> Result<Vec<Wanted>, Error> {
-    let mut wanted = Vec::new();
+    let mut selected = Vec::new();
     for (environment, targets) in merged {
-        for (target, (place, entries)) in targets {
+        for (target, (location, entries)) in targets {
             let order = option(&entries, "order").and_then(|order| order.as_i64()).unwrap_or(0);
-            let model =
-                Wanted { environment: environment.clone(), place, order, ..Wanted::default() };
-            wanted.extend(matching(renderer, &target, &entries, &model)?);
+            let template = Wanted {
+                environment: environment.clone(),
+                place: location,
+                order,
+                ..Wanted::default()
+            };
+            selected.extend(matching(renderer, &target, &entries, &template)?);
         }
     }
-    Ok(wanted)
+    Ok(selected)
 }
 
-/// The top file of one environment, and what it includes.
+/// Renders the top file at `path` in one environment, followed by the files that it includes.
+/// Returns an empty list if the top file does not exist.
 pub(crate) fn documents(
     renderer: &Renderer,
     environment: &str,
@@ -151,11 +181,12 @@ pub(crate) fn documents(
         .map_err(|error| Place::default().refuse(error.to_string()))?;
     let Some(source) = source else { return Ok(Vec::new()) };
     let top = renderer.document(environment, "", path, &source, &Value::UNDEFINED)?;
+
     let includes = get(&top.data, "include");
-    let place = top.place(&["include"]);
+    let location = top.place(&["include"]);
     let mut documents = vec![top];
     for pattern in includes.iter().flat_map(items) {
-        for sls in renderer.expand(environment, &text(&pattern), &place)? {
+        for sls in renderer.expand(environment, &text(&pattern), &location)? {
             documents.extend(renderer.sls(environment, &sls, &Value::UNDEFINED)?);
         }
     }
@@ -163,44 +194,58 @@ pub(crate) fn documents(
     Ok(documents)
 }
 
+/// Returns the value of the option `name`, such as `match` or `order`, among the entries of a
+/// target in a top file.
 pub(crate) fn option(entries: &[Value], name: &str) -> Option<Value> {
     entries.iter().find_map(|entry| get(entry, name))
 }
 
+/// Returns the SLS files that `entries` lists if `target` matches the renderer's minion, and
+/// nothing otherwise.
+///
+/// `template` supplies the environment, location and order of each result.
 fn matching(
     renderer: &Renderer,
     target: &str,
     entries: &[Value],
-    model: &Wanted,
+    template: &Wanted,
 ) -> Result<Vec<Wanted>, Error> {
     let kind = option(entries, "match").map_or_else(|| "compound".into(), |kind| text(&kind));
-    let matches = renderer.matcher().matches(&kind, target, ":").map_err(|cause| {
-        let message = format!("the target '{target}' is wrong: {cause}");
-        Error::new(ErrorKind::InvalidTarget, message).at(&model.place)
+    let matches = renderer.matcher().matches(&kind, target, ":").map_err(|reason| {
+        let message = format!("the target '{target}' is wrong: {reason}");
+        Error::new(ErrorKind::InvalidTarget, message).at(&template.place)
     })?;
     if !matches {
         return Ok(Vec::new());
     }
 
     let ignore_missing = option(entries, "ignore_missing").is_some_and(|ignore| ignore.is_true());
-    let mut wanted = Vec::new();
+    let mut selected = Vec::new();
     for entry in entries {
-        wanted.extend(entry.as_str().map(|sls| Wanted {
-            sls: sls.into(),
-            ignore_missing,
-            ..model.clone()
-        }));
+        if let Some(sls) = entry.as_str() {
+            selected.push(Wanted { sls: sls.into(), ignore_missing, ..template.clone() });
+        }
 
+        // An entry that is a map holds nested targets, or has the form `environment: sls`.
         for (key, value) in pairs(entry) {
             if key.as_str() == Some("subfilter") {
                 for (target, entries) in pairs(&value) {
-                    wanted.extend(matching(renderer, &text(&target), &items(&entries), model)?);
+                    selected.extend(matching(
+                        renderer,
+                        &text(&target),
+                        &items(&entries),
+                        template,
+                    )?);
                 }
             } else if renderer.tree().environments().contains(&text(&key)) {
-                wanted.push(Wanted { environment: text(&key), sls: text(&value), ..model.clone() });
+                selected.push(Wanted {
+                    environment: text(&key),
+                    sls: text(&value),
+                    ..template.clone()
+                });
             }
         }
     }
 
-    Ok(wanted)
+    Ok(selected)
 }

@@ -1,27 +1,32 @@
-//! The files of a state or pillar tree, and the names of the SLS among them.
+//! Access to the files of a state or pillar tree, and the mapping between SLS names and file paths.
 
 use crate::data::{fits, is_pattern};
 use std::collections::BTreeSet;
 use std::io;
 
-/// The environment that is meant where none is named.
+/// The name of the default environment.
 pub const BASE: &str = "base";
 
-/// Files by environment and relative path.
+/// A read-only state or pillar tree, whose files are addressed by environment and relative path.
 pub trait Tree: Send + Sync {
-    /// The environments, in the order of the configuration.
+    /// Returns the names of the environments, in the order of the configuration.
     fn environments(&self) -> Vec<String>;
 
-    /// The content of a file; `None` if the tree has no such file. A file that cannot be read is an
-    /// error, never `None`.
+    /// Returns the content of a file, or `None` if the tree has no such file.
+    ///
+    /// Fails if the file exists but cannot be read. That case must never be reported as `None`.
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>>;
 
-    /// The paths of all files and directories, sorted; those of directories end with `/`.
+    /// Returns the sorted paths of all files and directories in an environment. The paths of
+    /// directories end with `/`.
+    ///
+    /// Fails if the environment cannot be listed.
     fn list(&self, environment: &str) -> io::Result<Vec<String>>;
 }
 
 impl dyn Tree {
-    /// A file as text, with the line breaks of Unix.
+    /// Reads a file as text and converts CRLF line breaks to LF. Returns `None` if the file does
+    /// not exist, and fails if it is not UTF-8.
     pub(crate) fn text(&self, environment: &str, path: &str) -> io::Result<Option<String>> {
         let Some(bytes) = self.read(environment, path)? else { return Ok(None) };
         let text = String::from_utf8(bytes)
@@ -29,7 +34,10 @@ impl dyn Tree {
         Ok(Some(if text.contains('\r') { text.replace("\r\n", "\n") } else { text }))
     }
 
-    /// Path and text of the SLS `a.b`: `a/b.sls`, or else `a/b/init.sls`.
+    /// Returns the path and the text of an SLS, or `None` if it does not exist. The name `a.b`
+    /// means `a/b.sls`, or else `a/b/init.sls`.
+    ///
+    /// Fails if the file cannot be read or is not UTF-8.
     pub fn sls(&self, environment: &str, name: &str) -> io::Result<Option<(String, String)>> {
         let stem = name.replace('.', "/");
         for path in [[stem.as_str(), ".sls"], [stem.trim_end_matches('/'), "/init.sls"]]
@@ -43,7 +51,9 @@ impl dyn Tree {
         Ok(None)
     }
 
-    /// The names of all SLS, sorted.
+    /// Returns the dotted names of all SLS files in an environment.
+    ///
+    /// Fails if the environment cannot be listed.
     pub fn sls_names(&self, environment: &str) -> io::Result<BTreeSet<String>> {
         let paths = self.list(environment)?;
         let stems = paths
@@ -52,8 +62,8 @@ impl dyn Tree {
         Ok(stems.map(|stem| stem.replace('/', ".")).collect())
     }
 
-    /// The SLS that fit a pattern; the pattern itself if none does, so that it is reported as
-    /// missing.
+    /// Returns the names of the SLS files that match the glob `pattern`. If none matches, returns
+    /// the pattern itself, so that the caller reports it as a missing SLS.
     pub(crate) fn expand(&self, environment: &str, pattern: &str) -> io::Result<Vec<String>> {
         let all = if is_pattern(pattern) { self.sls_names(environment)? } else { BTreeSet::new() };
         let found: Vec<String> = all.into_iter().filter(|name| fits(pattern, name)).collect();
@@ -61,8 +71,10 @@ impl dyn Tree {
     }
 }
 
-/// The full name of an include in the file `path`: one dot is its directory, each further one goes
-/// up. `None` above the root.
+/// Resolves the include `name`, written in the file `path`, to a full SLS name.
+///
+/// One leading dot means the file's directory, and each further dot goes up one level. Returns
+/// `None` if that leads above the root of the tree.
 pub(crate) fn resolve_include(path: &str, name: &str) -> Option<String> {
     let rest = name.trim_start_matches('.');
     let levels = name.len() - rest.len();

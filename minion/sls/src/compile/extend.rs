@@ -1,5 +1,5 @@
-//! How one declaration changes another: `extend`, and what is turned into it, the `_in` requisites
-//! and `use`.
+//! Implements `extend`, by which one state declaration changes another. The `_in` requisites and
+//! `use` are translated into such extensions.
 
 use super::high::{Body, Declaration, High, all};
 use super::requisite::{REVERSIBLE, Reference, is_forward};
@@ -7,11 +7,17 @@ use crate::data::{Value, ValueKind, get, items, list_of, map_of, pairs, text};
 use crate::error::{Error, Place};
 use indexmap::IndexMap;
 
-/// By the ID or name of the state that they extend.
+/// Extensions of state declarations, keyed by the ID or name of the state that each one extends.
 type Extensions = IndexMap<String, Declaration>;
 
 impl High {
-    /// With `same_module`, an ID is only meant if it has the extension's module already.
+    /// Merges `extension` into the declaration that `target`, an ID or a name, refers to. Does
+    /// nothing if the extension comes from an excluded SLS.
+    ///
+    /// If `same_module` is set, `target` matches an ID only if that ID already has a state of the
+    /// extension's module.
+    ///
+    /// Fails unless `target` refers to exactly one declaration.
     pub(super) fn extend(
         &mut self,
         target: &str,
@@ -19,13 +25,13 @@ impl High {
         same_module: bool,
     ) -> Result<(), Error> {
         let Some(module) = extension.bodies.keys().next() else { return Ok(()) };
-        let found = match self.declarations.get_index_of(target) {
-            Some(at) if !same_module => vec![at],
+        let candidates = match self.declarations.get_index_of(target) {
+            Some(index) if !same_module => vec![index],
             Some(_) | None => self.find(module, target),
         };
 
-        let [at] = found[..] else {
-            let count = found.len();
+        let [index] = candidates[..] else {
+            let count = candidates.len();
             return Err(extension.place.refuse(format!(
                 "'{module}: {target}' has to mean one state of this run, and means {count}; \
                  is an include missing?"
@@ -36,16 +42,21 @@ impl High {
             return Ok(());
         }
 
+        // Merge the items of each module, adding the module if the declaration lacks it.
         for (module, body) in &extension.bodies {
-            let new = || Body { place: body.place.clone(), items: Vec::new() };
-            let own = self.declarations[at].bodies.entry(module.clone()).or_insert_with(new);
-            body.items.iter().for_each(|item| own.extend(item));
+            let empty_body = || Body { place: body.place.clone(), items: Vec::new() };
+            let extended =
+                self.declarations[index].bodies.entry(module.clone()).or_insert_with(empty_body);
+            for item in &body.items {
+                extended.extend(item);
+            }
         }
 
         Ok(())
     }
 
-    /// The extensions that `_in` requisites and `use` stand for.
+    /// Translates the `_in` requisites and `use` arguments of all states into the equivalent
+    /// extensions.
     pub(super) fn implied_extensions(&self) -> Result<Extensions, Vec<Error>> {
         let mut extensions = Extensions::new();
         let states = self.declarations.iter().flat_map(|(id, declaration)| {
@@ -55,40 +66,46 @@ impl High {
         Ok(extensions)
     }
 
+    /// Adds to `extensions` the equivalents of the `_in` requisites, `use` and `use_in` of the
+    /// state that `id` declares for `module`.
     fn imply(&self, id: &str, module: &str, extensions: &mut Extensions) -> Result<(), Error> {
         let body = &self.declarations[id].bodies[module];
-        let mut add = |target: &str, module: &str, items: Vec<Value>| {
+        let mut add_extension = |target: &str, module: &str, items: Vec<Value>| {
             let extension = extensions.entry(target.into()).or_default();
             extension.place = body.place.clone();
             let extended = extension.bodies.entry(module.into()).or_default();
             extended.place = body.place.clone();
-            items.iter().for_each(|item| extended.extend(item));
+            for item in &items {
+                extended.extend(item);
+            }
         };
 
         for (name, list) in body.arguments() {
             if let Some(requisite) =
                 name.strip_suffix("_in").filter(|name| REVERSIBLE.contains(name))
             {
+                // `a: require_in: [b]` is the same as extending `b` with `require: [a]`.
                 let others = self.references(&list, &body.place)?;
-                for other in
-                    others.iter().filter(|_| !self.excludes_sls(&self.declarations[id].sls))
-                {
-                    add(
-                        &other.target,
-                        &other.module,
-                        vec![map_of([(requisite, list_of([map_of([(module, id.into())])]))])],
-                    );
+                if self.excludes_sls(&self.declarations[id].sls) {
+                    continue;
+                }
+                for other in &others {
+                    let this_state = map_of([(module, id.into())]);
+                    let argument = map_of([(requisite, list_of([this_state]))]);
+                    add_extension(&other.target, &other.module, vec![argument]);
                 }
             } else if name == "use" || name == "use_in" {
+                // `use` copies the other state's arguments to this state, and `use_in` copies them
+                // in the opposite direction.
                 for other in self.references(&list, &body.place)? {
                     let found = self.find(&other.module, &other.target);
                     for (other_id, declaration) in
-                        found.into_iter().filter_map(|at| self.declarations.get_index(at))
+                        found.into_iter().filter_map(|index| self.declarations.get_index(index))
                     {
                         let other_body = &declaration.bodies[&other.module];
                         match name.as_str() {
-                            "use" => add(id, module, other_body.lend(body)),
-                            _ => add(other_id, &other.module, body.lend(other_body)),
+                            "use" => add_extension(id, module, other_body.lend(body)),
+                            _ => add_extension(other_id, &other.module, body.lend(other_body)),
                         }
                     }
                 }
@@ -98,22 +115,32 @@ impl High {
         Ok(())
     }
 
-    /// The declarations of a module with this ID, or else with an argument of this value.
+    /// Returns the indices of the declarations that have a state of `module` and the ID `target`.
+    /// If there is none, returns those whose state of `module` has an argument with the value
+    /// `target`.
     fn find(&self, module: &str, target: &str) -> Vec<usize> {
-        if let Some((at, _, declaration)) = self.declarations.get_full(target)
+        if let Some((index, _, declaration)) = self.declarations.get_full(target)
             && declaration.bodies.contains_key(module)
         {
-            return vec![at];
+            return vec![index];
         }
 
-        let names = |body: &Body| body.arguments().any(|(_, value)| value.as_str() == Some(target));
+        let mentions_target =
+            |body: &Body| body.arguments().any(|(_, value)| value.as_str() == Some(target));
         (0..self.declarations.len())
-            .filter(|at| self.declarations[*at].bodies.get(module).is_some_and(names))
+            .filter(|index| {
+                self.declarations[*index].bodies.get(module).is_some_and(mentions_target)
+            })
             .collect()
     }
 
-    /// The states that a requisite from the other side lists, each with its module.
-    fn references(&self, list: &Value, place: &Place) -> Result<Vec<Reference>, Error> {
+    /// Resolves the value of an `_in` requisite or of `use` to the states that it lists, each with
+    /// its module.
+    ///
+    /// An `sls:` item expands to all states of that SLS. A bare ID or name resolves to the first
+    /// state that has it.
+    fn references(&self, list: &Value, location: &Place) -> Result<Vec<Reference>, Error> {
+        // The value may be a single map `{module: target}` instead of a list.
         if list.kind() != ValueKind::Seq {
             return Ok(pairs(list)
                 .iter()
@@ -121,35 +148,39 @@ impl High {
                 .collect());
         }
 
-        let select = |wanted: &dyn Fn(&str, &Declaration, &Body) -> bool| -> Vec<Reference> {
-            let each = self.declarations.iter().flat_map(|(id, declaration)| {
+        // Collects a reference to every declared state that satisfies a predicate.
+        let select = |predicate: &dyn Fn(&str, &Declaration, &Body) -> bool| -> Vec<Reference> {
+            let states = self.declarations.iter().flat_map(|(id, declaration)| {
                 let bodies = declaration
                     .bodies
                     .iter()
-                    .filter(move |(_, body)| wanted(id, declaration, body));
+                    .filter(move |(_, body)| predicate(id, declaration, body));
                 bodies.map(|(module, _)| Reference { module: module.clone(), target: id.clone() })
             });
-            each.collect()
+            states.collect()
         };
 
         let mut references = Vec::new();
-        let mut earlier = Vec::new();
+        let mut accumulated = Vec::new();
         for item in items(list) {
-            let Some(reference) = Reference::parse(&item, place)? else { continue };
+            let Some(reference) = Reference::parse(&item, location)? else { continue };
             match reference.module.as_str() {
-                "sls" => earlier = select(&|_, declaration, _| declaration.sls == reference.target),
+                "sls" => {
+                    accumulated = select(&|_, declaration, _| declaration.sls == reference.target)
+                }
                 "id" => {
                     let by_name =
                         select(&|_, _, body| body.argument("name").as_ref() == Some(&item));
                     let by_id = select(&|id, _, _| id == reference.target);
                     let Some(found) = by_id.into_iter().chain(by_name).next() else { continue };
-                    earlier.push(found);
+                    accumulated.push(found);
                 }
-                _ => earlier.push(reference),
+                _ => accumulated.push(reference),
             }
 
-            // Salt repeats the earlier items with each further one, and its low state shows that.
-            references.extend(earlier.iter().cloned());
+            // For each item, Salt appends all earlier items again. The duplicates are visible in
+            // its low state, so they are reproduced here.
+            references.extend(accumulated.iter().cloned());
         }
 
         Ok(references)
@@ -157,47 +188,53 @@ impl High {
 }
 
 impl Body {
-    /// A function or argument replaces the one of its name, a requisite is added to it, anything
-    /// new goes to the end.
+    /// Merges one item of an extension into this state.
+    ///
+    /// A function replaces the state's function. An argument replaces the argument of the same
+    /// name, except that requisite lists are concatenated, and `name` also replaces `names`. A new
+    /// argument is appended.
     fn extend(&mut self, item: &Value) {
+        // An item that is a string, not a map, names the function.
         let Some((name, value)) = pairs(item).into_iter().next() else {
             if item.as_str().is_some() {
-                self.items.retain(|own| own.as_str().is_none());
+                self.items.retain(|existing| existing.as_str().is_none());
                 self.items.push(item.clone());
             }
             return;
         };
 
         let name = text(&name);
-        let mut found = false;
-        for own in &mut self.items {
-            *own = match get(own, name.as_str()) {
+        let mut merged = false;
+        for existing in &mut self.items {
+            *existing = match get(existing, name.as_str()) {
                 Some(old) if is_forward(&name) => {
                     map_of([(name.as_str(), list_of([items(&old), items(&value)].concat()))])
                 }
-                Some(_) => map_of(pairs(own).into_iter().chain(pairs(item))),
-                None if name == "name" && get(own, "names").is_some() => item.clone(),
+                Some(_) => map_of(pairs(existing).into_iter().chain(pairs(item))),
+                None if name == "name" && get(existing, "names").is_some() => item.clone(),
                 None => continue,
             };
-            found = true;
+            merged = true;
         }
 
-        if !found {
+        if !merged {
             self.items.push(item.clone());
         }
     }
 
-    /// The arguments that `use` gives to `user`: those that it lacks, but no names and requisites.
+    /// Returns the arguments that `user` inherits from this state through `use`. These are the
+    /// arguments that `user` does not set itself, except for names and requisites.
     fn lend(&self, user: &Self) -> Vec<Value> {
-        let private = |name: &str| {
+        let is_never_inherited = |name: &str| {
             REVERSIBLE
                 .iter()
                 .chain(&["name", "names", "use"])
-                .any(|own| *own == name.trim_end_matches("_in"))
+                .any(|reserved| *reserved == name.trim_end_matches("_in"))
         };
 
-        let lent =
-            self.arguments().filter(|(name, _)| !private(name) && user.argument(name).is_none());
-        lent.map(|argument| map_of([argument])).collect()
+        let inherited = self
+            .arguments()
+            .filter(|(name, _)| !is_never_inherited(name) && user.argument(name).is_none());
+        inherited.map(|argument| map_of([argument])).collect()
     }
 }

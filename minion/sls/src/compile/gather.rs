@@ -1,4 +1,4 @@
-//! Renders SLS files and what they include into one [`High`].
+//! Renders SLS files and their includes, and collects their state declarations into one [`High`].
 
 use super::high::{Body, Declaration, High};
 use crate::data::{Value, ValueKind, get, items, list_of, map_of, pairs, text};
@@ -8,49 +8,63 @@ use crate::top::Wanted;
 use crate::tree::resolve_include;
 use std::collections::{BTreeSet, HashSet};
 
-/// The `order` of the first state that names none.
+/// The `order` given to the first state that does not set its own. Later states count up from here.
 const FIRST_ORDER: i64 = 10_000;
 
 impl High {
-    /// The declarations of these SLS and of all that they include.
-    pub fn gather(renderer: &Renderer, wanted: &[Wanted]) -> Result<Self, Vec<Error>> {
+    /// Renders the selected SLS files and everything that they include, and returns their
+    /// declarations.
+    ///
+    /// Fails with all errors found if a file is missing or does not render, or if a declaration is
+    /// malformed or repeats an ID.
+    pub fn gather(renderer: &Renderer, selections: &[Wanted]) -> Result<Self, Vec<Error>> {
         let mut reader = Reader::new(renderer);
-        wanted.iter().for_each(|wanted| reader.include(wanted, &[]));
+        for selection in selections {
+            reader.include(selection, &[]);
+        }
         reader.finish()
     }
 
-    /// The same for a document that is not part of the tree.
+    /// Returns the declarations of an already rendered `document` that is not a file of the tree,
+    /// and of everything that it includes from `environment`.
+    ///
+    /// Fails with all errors found if an include is missing or does not render, or if a declaration
+    /// is malformed or repeats an ID.
     pub fn of(
         renderer: &Renderer,
         environment: &str,
         document: &Document,
     ) -> Result<Self, Vec<Error>> {
         let mut reader = Reader::new(renderer);
-        let read = reader.document(
+        let result = reader.document(
             document,
             &Declaration { environment: environment.into(), ..Declaration::default() },
         );
-        reader.errors.extend(read.err());
+        reader.errors.extend(result.err());
         reader.finish()
     }
 
-    /// Environment and name of each SLS that [`High::gather`] comes to, also of those without
-    /// states, and its errors.
+    /// Returns the environment and name of every SLS that [`High::gather`] would visit, including
+    /// files without states. Also returns the errors that `gather` would report.
     pub fn reached(
         renderer: &Renderer,
-        wanted: &[Wanted],
+        selections: &[Wanted],
     ) -> (BTreeSet<(String, String)>, Vec<Error>) {
         let mut reader = Reader::new(renderer);
-        wanted.iter().for_each(|wanted| reader.include(wanted, &[]));
+        for selection in selections {
+            reader.include(selection, &[]);
+        }
         (reader.seen.into_iter().collect(), reader.errors)
     }
 }
 
+/// A collector of declarations and errors, which visits SLS files and follows their includes.
 struct Reader<'a> {
     renderer: &'a Renderer,
     high: High,
-    /// By environment and name.
+    /// The SLS files visited so far, by environment and name.
     seen: HashSet<(String, String)>,
+    /// The `order` for the next state that does not set its own.
     next_order: i64,
     errors: Vec<Error>,
 }
@@ -66,29 +80,43 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Records which state modules react to `watch`, and returns the collected declarations, or all
+    /// errors if there were any.
     fn finish(mut self) -> Result<High, Vec<Error>> {
-        let modules: HashSet<&String> =
-            self.high.declarations.values().flat_map(|it| it.bodies.keys()).collect();
+        let modules: HashSet<&String> = self
+            .high
+            .declarations
+            .values()
+            .flat_map(|declaration| declaration.bodies.keys())
+            .collect();
         self.high.reacting =
             modules.into_iter().filter(|module| self.renderer.reacts(module)).cloned().collect();
         if self.errors.is_empty() { Ok(self.high) } else { Err(self.errors) }
     }
 
-    fn include(&mut self, wanted: &Wanted, included_from: &[String]) {
-        let Wanted { environment, place, .. } = wanted;
-        let names = self
-            .renderer
-            .expand(environment, &wanted.sls, place)
-            .map_err(|error| self.errors.push(error));
+    /// Renders and collects each SLS that `selection` matches and that has not been visited yet.
+    /// Errors are recorded in `self.errors`.
+    ///
+    /// `included_from` lists the SLS files whose includes led here, the nearest first.
+    fn include(&mut self, selection: &Wanted, included_from: &[String]) {
+        let Wanted { environment, place: location, .. } = selection;
+        let names = match self.renderer.expand(environment, &selection.sls, location) {
+            Ok(names) => names,
+            Err(error) => {
+                self.errors.push(error);
+                return;
+            }
+        };
 
-        for sls in names.unwrap_or_default() {
+        for sls in names {
             if !self.seen.insert((environment.clone(), sls.clone())) {
                 continue;
             }
 
-            let read =
+            let result =
                 self.renderer.sls(environment, &sls, &Value::UNDEFINED).and_then(|document| {
-                    let document = document.ok_or_else(|| missing_sls(environment, &sls, place))?;
+                    let document =
+                        document.ok_or_else(|| missing_sls(environment, &sls, location))?;
                     let environment = environment.clone();
                     let included_from = included_from.into();
                     self.document(
@@ -97,44 +125,52 @@ impl<'a> Reader<'a> {
                     )
                 });
 
-            if let Err(mut error) = read {
-                error.via.extend((error.place != *place).then(|| place.clone()));
+            if let Err(mut error) = result {
+                // Name the include or target that led to the error.
+                if error.place != *location {
+                    error.via.push(location.clone());
+                }
                 self.errors.push(error);
             }
         }
     }
 
-    /// `origin` is a declaration without bodies that says where the document comes from.
+    /// Collects the declarations of one rendered file, and then those of its includes.
+    ///
+    /// `origin` is a declaration without bodies. It supplies the SLS name, the environment and the
+    /// chain of includes.
     fn document(&mut self, document: &Document, origin: &Declaration) -> Result<(), Error> {
-        let first = self.high.declarations.len();
+        let first_index = self.high.declarations.len();
         for (id, body) in document.entries()? {
-            let declared = self.entry(document, origin, &id, &body);
-            self.errors.extend(declared.err());
+            let result = self.entry(document, origin, &id, &body);
+            self.errors.extend(result.err());
         }
 
-        let own = first..self.high.declarations.len();
-        let place = document.place(&["include"]);
+        let own_declarations = first_index..self.high.declarations.len();
+
+        // Follow the includes. Each is either a name or a map `{environment: name}`.
+        let location = document.place(&["include"]);
         let included_from = [std::slice::from_ref(&origin.sls), &origin.included_from].concat();
         for item in document.list("include")? {
             let (environment, name) =
                 pairs(&item).pop().unwrap_or((origin.environment.as_str().into(), item));
             let sls = resolve_include(&document.path, &text(&name)).ok_or_else(|| {
-                place.refuse(format!(
+                location.refuse(format!(
                     "the relative include '{name}' goes beyond the top of the tree"
                 ))
             })?;
 
-            let wanted = Wanted {
+            let selection = Wanted {
                 environment: text(&environment),
                 sls,
-                place: place.clone(),
+                place: location.clone(),
                 ..Wanted::default()
             };
-            self.include(&wanted, &included_from);
+            self.include(&selection, &included_from);
         }
 
-        // Only now, so that what was included comes first.
-        let bodies = self.high.declarations[own]
+        // Number this file's states only now, so that the included states run first.
+        let bodies = self.high.declarations[own_declarations]
             .values_mut()
             .flat_map(|declaration| declaration.bodies.values_mut());
         for body in bodies.filter(|body| body.argument("order").is_none()) {
@@ -145,6 +181,10 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Collects one top-level entry of an SLS file, which is a state declaration, `exclude` or
+    /// `extend`.
+    ///
+    /// Skips `include`, which the caller handles, and keys that begin with `__`.
     fn entry(
         &mut self,
         document: &Document,
@@ -152,14 +192,16 @@ impl<'a> Reader<'a> {
         id: &Value,
         body: &Value,
     ) -> Result<(), Error> {
-        let place = document.place(&[&text(id)]);
+        let location = document.place(&[&text(id)]);
         match id.as_str() {
-            None => return Err(place.refuse(format!("the ID {id} is not text: put it in quotes"))),
+            None => {
+                return Err(location.refuse(format!("the ID {id} is not text: put it in quotes")));
+            }
             Some("include") => {}
             Some(id) if id.starts_with("__") => {}
             Some("exclude") => self.high.exclusions.extend(document.list("exclude")?),
             Some("extend") if body.kind() != ValueKind::Map => {
-                return Err(place.refuse("'extend' has to be a map of IDs"));
+                return Err(location.refuse("'extend' has to be a map of IDs"));
             }
             Some("extend") => {
                 for (id, body) in pairs(body) {
@@ -171,7 +213,7 @@ impl<'a> Reader<'a> {
             }
             Some(id) => {
                 if let Some(other) = self.high.declarations.get(id) {
-                    return Err(place.refuse(format!(
+                    return Err(location.refuse(format!(
                         "the ID '{id}' is also declared at {}; IDs have to be unique",
                         other.place
                     )));
@@ -184,7 +226,10 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The declaration `body`, which stands under `keys`.
+/// Parses the value `body` of one state ID into a declaration.
+///
+/// `keys` is the path to `body` in the document, which locates errors. `origin` supplies the SLS
+/// name, the environment and the chain of includes.
 fn declare(
     document: &Document,
     origin: &Declaration,
@@ -193,6 +238,8 @@ fn declare(
 ) -> Result<Declaration, Error> {
     let id = keys.join(": ");
     let mut declaration = Declaration { place: document.place(keys), ..origin.clone() };
+
+    // The string `module.function` is short for that function without arguments.
     let mut entries = match body.as_str() {
         Some(short) if short.contains('.') => vec![(body.clone(), list_of::<Value>([]))],
         None if body.kind() == ValueKind::Map => pairs(body),
@@ -203,35 +250,38 @@ fn declare(
         }
     };
 
+    // `__env__` overrides the environment. No key that begins with `__` is a state.
     if let Some(environment) = get(body, "__env__") {
         declaration.environment = text(&environment);
     }
 
     entries.retain(|(key, _)| !text(key).starts_with("__"));
 
-    // Salt numbers `module:` before `module.function:`.
+    // Salt assigns `order` to states written as `module:` before those written as
+    // `module.function:`.
     entries.sort_by_key(|(key, _)| text(key).contains('.'));
 
     for (key, arguments) in entries {
         let key = text(&key);
-        let place = document.place(&[keys, &[&key]].concat());
+        let location = document.place(&[keys, &[&key]].concat());
         if arguments.kind() != ValueKind::Seq {
-            return Err(place.refuse(format!(
+            return Err(location.refuse(format!(
                 "the arguments of {key} in '{id}' have to be a list; write [] for none"
             )));
         }
 
+        // In the form `module.function`, the function becomes the last item of the body.
         let (module, function) = key
             .split_once('.')
             .map_or((&*key, None), |(module, function)| (module, Some(function)));
         if declaration.bodies.contains_key(module) {
-            return Err(place.refuse(format!(
+            return Err(location.refuse(format!(
                 "'{id}' has two states of the module {module}; give each its own ID"
             )));
         }
 
         let items = items(&arguments).into_iter().chain(function.map(Value::from)).collect();
-        declaration.bodies.insert(module.into(), Body { place, items });
+        declaration.bodies.insert(module.into(), Body { place: location, items });
     }
 
     Ok(declaration)

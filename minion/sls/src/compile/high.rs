@@ -1,4 +1,4 @@
-//! State declarations as SLS files have them, which Salt calls the high data.
+//! State declarations in the form in which SLS files contain them. Salt calls this the high data.
 
 use super::low::{Low, State};
 use super::requisite::is_forward;
@@ -6,49 +6,57 @@ use crate::data::{Value, ValueKind, fits, get, items, list_of, map_of, pairs, te
 use crate::error::{Error, Place};
 use indexmap::IndexMap;
 
-/// The declarations of one run.
+/// The high data of one state run: all state declarations, before they are compiled into ordered
+/// states.
 #[derive(Default)]
 pub struct High {
+    /// The declarations, by state ID.
     pub(super) declarations: IndexMap<String, Declaration>,
+    /// The entries of all `extend` blocks, each with the ID or name that it extends.
     pub(super) extensions: Vec<(String, Declaration)>,
+    /// The items of all `exclude` lists.
     pub(super) exclusions: Vec<Value>,
-    /// The modules of which the host says that they may react to `watch`.
+    /// The declared state modules that, according to the host, may react to `watch`.
     pub(super) reacting: Vec<String>,
 }
 
-/// What stands under one ID.
+/// The declaration of one state ID, which holds at most one state for each module.
 #[derive(Clone, Default)]
 pub(super) struct Declaration {
     pub sls: String,
     pub environment: String,
-    /// The SLS whose includes led here, the nearest first.
+    /// The SLS files whose includes led to this declaration, the nearest first.
     pub included_from: Vec<String>,
     pub place: Place,
-    /// By state module.
+    /// The states of this ID, by state module.
     pub bodies: IndexMap<String, Body>,
 }
 
-/// What stands under one module of an ID.
+/// The function and the arguments that a state ID declares for one state module.
 #[derive(Clone, Default)]
 pub(super) struct Body {
     pub place: Place,
-    /// The function as text, and a map for each argument.
+    /// The items of the state's list: a string for the function, and a map for each argument.
     pub items: Vec<Value>,
 }
 
 impl High {
-    /// Leaves out what `exclude:` would: a list of `{sls: …}`, `{id: …}` and names of SLS.
+    /// Excludes states from the run, as an `exclude:` block does. `exclusions` is a list of
+    /// `{sls: …}` maps, `{id: …}` maps and plain SLS names.
     pub fn exclude(&mut self, exclusions: &Value) {
         self.exclusions.extend(items(exclusions));
     }
 
-    /// The ordered states.
+    /// Compiles the declarations into the ordered states of a run.
+    ///
+    /// Fails with all errors of the first stage that has any. Examples are a malformed state, an
+    /// `extend` or a requisite that refers to no state, and a cycle of requisites.
     pub fn compile(mut self) -> Result<Low, Vec<Error>> {
         self.resolve()?;
         Low::order(self.states())
     }
 
-    /// The states as they are declared, in no order and with no requisite checked.
+    /// Returns the states in the declarations, without sorting them or checking their requisites.
     pub fn states(&self) -> impl Iterator<Item = State> {
         let states = self.declarations.iter().flat_map(|(id, declaration)| {
             declaration
@@ -63,8 +71,11 @@ impl High {
         })
     }
 
-    /// Works extensions, requisites from the other side and exclusions into the declarations, and
-    /// gives those as `state.show_highstate` does.
+    /// Applies extensions, `_in` requisites and exclusions, and returns the declarations in the
+    /// format of `state.show_highstate`.
+    ///
+    /// Fails if a state is malformed, or if an extension or an `_in` requisite does not refer to
+    /// exactly one state.
     pub fn show(mut self) -> Result<Value, Vec<Error>> {
         self.resolve()?;
         Ok(map_of(self.declarations.iter().map(|(id, declaration)| {
@@ -76,15 +87,22 @@ impl High {
         })))
     }
 
+    /// Applies extensions, `_in` requisites, `use` and exclusions to the declarations, and checks
+    /// the structure of each state.
     fn resolve(&mut self) -> Result<(), Vec<Error>> {
         let extensions = std::mem::take(&mut self.extensions);
         all(extensions.iter().map(|(id, extension)| self.extend(id, extension, false)))?;
+
+        // Check the structure only now, because an extension may have supplied the function.
         all(self
             .declarations
             .iter()
             .flat_map(|(id, declaration)| declaration.bodies.values().map(|body| body.check(id))))?;
+
         let implied = self.implied_extensions()?;
         all(implied.iter().map(|(id, extension)| self.extend(id, extension, true)))?;
+
+        // Remove the excluded declarations.
         let mut declarations = std::mem::take(&mut self.declarations);
         let excludes_id =
             |id: &str| self.exclusions.iter().any(|item| get(item, "id") == Some(id.into()));
@@ -94,6 +112,7 @@ impl High {
         Ok(())
     }
 
+    /// Returns whether an exclusion matches the SLS name `sls`.
     pub(super) fn excludes_sls(&self, sls: &str) -> bool {
         let mut patterns =
             self.exclusions.iter().map(|item| get(item, "sls").unwrap_or_else(|| item.clone()));
@@ -102,7 +121,8 @@ impl High {
 }
 
 impl Declaration {
-    /// Where it comes from, under Salt's keys.
+    /// Returns the SLS name, the environment and the include chain of this declaration, under
+    /// Salt's keys (`__sls__`, `__env__`, `__sls_included_from__`).
     pub(super) fn origin(&self) -> Vec<(&str, Value)> {
         let mut origin = vec![
             ("__sls__", self.sls.as_str().into()),
@@ -116,14 +136,18 @@ impl Declaration {
 }
 
 impl Body {
+    /// Returns the names and values of the state's arguments, in the order of declaration.
     pub(super) fn arguments(&self) -> impl Iterator<Item = (String, Value)> {
         self.items.iter().flat_map(pairs).map(|(name, value)| (text(&name), value))
     }
 
+    /// Returns the value of the argument `name`. If the argument is repeated, the last value wins.
     pub(super) fn argument(&self, name: &str) -> Option<Value> {
         self.items.iter().rev().find_map(|item| get(item, name))
     }
 
+    /// Checks that the state has exactly one function, and that `names` and its requisites are
+    /// lists. `id` is used in error messages.
     fn check(&self, id: &str) -> Result<(), Error> {
         let functions: Vec<&str> = self.items.iter().filter_map(Value::as_str).collect();
         match functions[..] {
@@ -149,7 +173,8 @@ impl Body {
     }
 }
 
-/// Does all steps, and gives the errors of all.
+/// Runs all `steps`, even after one has failed, and returns their errors without consecutive
+/// duplicates.
 pub(super) fn all(steps: impl Iterator<Item = Result<(), Error>>) -> Result<(), Vec<Error>> {
     let mut errors: Vec<Error> = steps.filter_map(Result::err).collect();
     errors.dedup();

@@ -1,4 +1,4 @@
-//! Single states, and the ordered list of them.
+//! Compiled states, and the ordered list of them that Salt calls the low state.
 
 use super::high::{Body, Declaration};
 use super::order::Step;
@@ -8,7 +8,8 @@ use indexmap::IndexMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The state modules that react to `watch`. For all others it is a `require`.
+/// The state modules that react to `watch`. For a state of any other module, `watch` acts as
+/// `require`.
 const WATCHING: [&str; 12] = [
     "at",
     "cmd",
@@ -27,63 +28,72 @@ const WATCHING: [&str; 12] = [
 /// One call of a state function, which Salt calls a low chunk.
 #[derive(Debug, Clone)]
 pub struct State {
-    /// The ID of its declaration.
+    /// The ID of the state's declaration.
     pub id: String,
-    /// What it manages.
+    /// The state's `name` argument, such as the path of a managed file. Defaults to the ID.
     pub name: String,
-    /// `file` of `file.managed`.
+    /// The state module, such as `file` in `file.managed`.
     pub module: String,
-    /// `managed` of `file.managed`.
+    /// The state function, such as `managed` in `file.managed`.
     pub function: String,
-    /// The SLS that declares it.
+    /// The name of the SLS that declares the state.
     pub sls: String,
-    /// Where that does so.
+    /// The file and line at which the state is declared.
     pub place: Place,
-    /// All of it under Salt's keys: arguments, requisites, `__id__`, `__env__` and so on.
+    /// The complete low chunk under Salt's keys: arguments, requisites, `__id__`, `__env__` and so
+    /// on.
     pub chunk: IndexMap<String, Value>,
-    /// Its position among the `names` of its declaration, from 1; 0 without those.
+    /// The state's position in the `names` list of its declaration, counted from 1. Zero if the
+    /// declaration has no `names`.
     pub(super) name_order: u32,
-    /// Whether its module reacts to `watch`.
+    /// Whether the state's module reacts to `watch`.
     pub(super) reacts: bool,
 }
 
-/// The states of one run, in order.
+/// The low state: the compiled states of one run, and the order in which they run.
 #[derive(Debug, Clone)]
 pub struct Low {
     pub(crate) states: Vec<Arc<State>>,
+    /// The steps of the run in execution order. Each refers to a state by its index in `states`.
     pub(crate) steps: Vec<Step>,
-    /// A listening state and the one that it listens to, as positions in `states`.
+    /// The `listen` relations, as pairs of indices into `states`: the listening state, then the
+    /// state that it listens to.
     pub(crate) listeners: Vec<(usize, usize)>,
 }
 
 impl State {
-    /// The key of its result.
+    /// Returns the key of this state in the result of a run, which is
+    /// `module_|-id_|-name_|-function` as in Salt.
     pub fn tag(&self) -> String {
         [&self.module, &self.id, &self.name, &self.function].map(String::as_str).join("_|-")
     }
 
-    /// `module.function`.
+    /// Returns the state function's full name, such as `file.managed`.
     pub fn full_function(&self) -> String {
         format!("{}.{}", self.module, self.function)
     }
 
-    /// The items of an argument that is a list or a single value; none if it is not given.
+    /// Returns the items of the argument `name`. A single value counts as a list of one, and a
+    /// missing argument as an empty list.
     pub fn list(&self, name: &str) -> Vec<Value> {
         self.chunk.get(name).map(items).unwrap_or_default()
     }
 
-    /// An argument as a truth value.
+    /// Returns whether the argument `name` is truthy, or `None` if the state does not have that
+    /// argument.
     pub fn flag(&self, name: &str) -> Option<bool> {
         self.chunk.get(name).map(Value::is_true)
     }
 
-    /// The states of one body: one for each of its `names`.
+    /// Expands the `body` that a declaration has for `module` into states: one for each distinct
+    /// entry of `names`, or a single state if there is no `names`.
     pub(super) fn expand(
         id: &str,
         declaration: &Declaration,
         module: &str,
         body: &Body,
     ) -> Vec<Self> {
+        // Build the part of the low chunk that all the states share.
         let head =
             [("state", module.into()), ("name", id.into())].into_iter().chain(declaration.origin());
         let mut shared: IndexMap<String, Value> =
@@ -93,31 +103,41 @@ impl State {
             match key.as_str() {
                 "names" => names.extend(items(&value)),
                 "state" => {}
-                "name" if value.as_str().is_none() => drop(shared.insert(key, id.into())),
-                _ => drop(shared.insert(key, value)),
+                // A `name` that is not a string falls back to the ID.
+                "name" if value.as_str().is_none() => {
+                    shared.insert(key, id.into());
+                }
+                _ => {
+                    shared.insert(key, value);
+                }
             }
         }
 
+        // An entry of `names` is a name, or a map from a name to arguments for that state alone.
         let function = body.items.iter().find_map(Value::as_str).unwrap_or_default();
-        let state = |(entry, name_order): (&Value, u32)| {
-            let (name, own) =
+        let make_state = |(entry, name_order): (&Value, u32)| {
+            let (name, own_arguments) =
                 pairs(entry).into_iter().next().unwrap_or((entry.clone(), Value::UNDEFINED));
             let mut chunk = shared.clone();
             chunk.insert("name".into(), name);
-            chunk
-                .extend(items(&own).iter().flat_map(pairs).map(|(key, value)| (text(&key), value)));
+            chunk.extend(
+                items(&own_arguments)
+                    .iter()
+                    .flat_map(pairs)
+                    .map(|(key, value)| (text(&key), value)),
+            );
             chunk.insert("fun".into(), function.into());
 
             let name = text(&chunk["name"]);
             let sls = declaration.sls.clone();
-            let place = body.place.clone();
+            let location = body.place.clone();
             Self {
                 id: id.into(),
                 name,
                 module: module.into(),
                 function: function.into(),
                 sls,
-                place,
+                place: location,
                 chunk,
                 name_order,
                 reacts: WATCHING.contains(&module),
@@ -125,14 +145,16 @@ impl State {
         };
 
         if names.is_empty() {
-            return vec![state((&shared["name"], 0))];
+            return vec![make_state((&shared["name"], 0))];
         }
 
-        let distinct = names.iter().enumerate().filter(|(at, name)| !names[..*at].contains(name));
-        distinct.map(|(_, name)| name).zip(1..).map(state).collect()
+        let distinct =
+            names.iter().enumerate().filter(|(index, name)| !names[..*index].contains(name));
+        distinct.map(|(_, name)| name).zip(1..).map(make_state).collect()
     }
 
-    /// Turns `watch` into `require` where the module cannot react.
+    /// Turns `watch` and `watch_any` into `require` and `require_any` if the state's module does
+    /// not react to `watch`.
     pub(super) fn settle_watch(&mut self) {
         for (watch, require) in [("watch", "require"), ("watch_any", "require_any")] {
             if !self.reacts
@@ -148,18 +170,21 @@ impl State {
 }
 
 impl Low {
-    /// The states in the order in which they run.
+    /// Returns the states in the order in which they run.
     pub fn states(&self) -> impl Iterator<Item = &State> {
         self.steps.iter().filter(|step| !step.trial).map(|step| &*self.states[step.state])
     }
 
-    /// As `state.show_lowstate` gives it, in which the target of a `prereq` stands twice.
+    /// Returns the low chunks in the format of `state.show_lowstate`. The target of a `prereq`
+    /// appears twice, once for its dry run and once for its real run.
     pub fn show(&self) -> Value {
         list_of(self.steps.iter().map(|step| map_of(self.states[step.state].chunk.clone())))
     }
 
-    /// Keeps the states of one ID and all that they wait for.
+    /// Removes all states from the run except those with the ID `id` and the states that they
+    /// depend on, directly or indirectly.
     pub fn retain_id(&mut self, id: &str) {
+        // Dependencies come earlier in the order, so one backward pass finds them all.
         let mut kept = BTreeSet::new();
         for step in self.steps.iter().rev() {
             if self.states[step.state].id == id || kept.contains(&step.key()) {

@@ -1,12 +1,14 @@
-//! From SLS to the ordered list of states that Salt calls the low state.
+//! Compiles SLS files into the ordered list of states that Salt calls the low state.
 //!
 //! ```text
-//!   High::gather      render, follow includes, number the states in the order of their files
-//!   High::compile     extend → check forms → `_in` requisites and `use` → exclude → `names` → requisites → order
+//!   High::gather    render, follow includes, number the states in the order of their files
+//!   High::compile   extend → check structure → `_in` requisites and `use` → exclude
+//!                   → `names` → requisites → order
 //! ```
 //!
-//! **Invariants.** In a [`Low`] every requisite is resolved, none goes in a circle, and a state
-//! stands behind all that it waits for. Each stage reports all of its errors, not only the first.
+//! **Invariants.** In a [`Low`], every requisite is resolved, there are no cycles, and each state
+//! comes after all states that it depends on. Each stage reports all of its errors, not only the
+//! first.
 
 mod extend;
 mod gather;

@@ -1,7 +1,10 @@
-//! Resolves requisites and sorts states: by requisites first, then by `order`, and a state moves up
-//! to its earliest dependent.
+//! Resolves requisites and sorts states into the order in which they run.
 //!
-//! `a: prereq: [b]` makes three steps: a trial of `b`, which only looks, then `a`, then `b`.
+//! A state runs after the states that it depends on. Otherwise `order` decides, and a state moves
+//! up to the `order` of its earliest dependent.
+//!
+//! `a: prereq: [b]` produces three steps: a dry run of `b`, which changes nothing, then `a`, then
+//! the real run of `b`.
 
 use super::high::all;
 use super::low::{Low, State};
@@ -12,20 +15,22 @@ use indexmap::IndexMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How far `last` stands behind the highest number.
+/// The offset that `order: last` and negative orders add to the default order, to put a state after
+/// all numbered states.
 const LAST: f64 = 1_000_000.0;
 
-/// A state by its position, and whether its trial is meant.
+/// The identity of a step: the index of its state, and whether the step is that state's dry run.
 type Key = (usize, bool);
 
-/// One visit of a state.
+/// One step of a state run: either the real run of a state, or its dry run for a `prereq`.
 #[derive(Debug, Clone)]
 pub(crate) struct Step {
+    /// The index of the state in the run's list of states.
     pub state: usize,
-    /// It only asks whether the state would change something, for the states that have it as
-    /// `prereq`.
+    /// Whether this step only checks if the state would make changes. States that name this state
+    /// in `prereq` need that result.
     pub trial: bool,
-    /// The states that it waits for.
+    /// The indices of the states that this step waits for, each with the kind of requisite.
     pub needs: BTreeSet<(Requisite, usize)>,
 }
 
@@ -34,30 +39,34 @@ impl Step {
         (self.state, self.trial)
     }
 
+    /// Returns the steps that this step waits for. A `prereq` waits for its target's dry run, and
+    /// every other requisite for the real run.
     pub(super) fn awaited(&self) -> impl Iterator<Item = Key> {
         self.needs.iter().map(|(requisite, state)| (*state, *requisite == Requisite::Prereq))
     }
 }
 
 impl Low {
+    /// Resolves the requisites of `states` and sorts them into a run. Of several states with the
+    /// same result key, only the last is kept.
+    ///
+    /// Fails if a requisite is malformed or refers to no state, or if the requisites form a cycle.
     pub(super) fn order(states: impl Iterator<Item = State>) -> Result<Self, Vec<Error>> {
         let distinct: IndexMap<String, State> = states.map(|state| (state.tag(), state)).collect();
         let mut graph = Graph::new(distinct.into_values().collect());
         all((0..graph.states.len()).map(|state| graph.resolve(state)))?;
 
         let steps = graph.sort().map_err(|error| vec![error])?;
+
+        // Collect (listener, source) pairs. `listen_in` is `listen` declared by the source.
         let mut listeners = Vec::new();
         all(steps.iter().map(|step| {
-            listeners.extend(
-                graph.targets(step.state, "listen")?.into_iter().map(|source| (step.state, source)),
-            );
-
-            listeners.extend(
-                graph
-                    .targets(step.state, "listen_in")?
-                    .into_iter()
-                    .map(|listener| (listener, step.state)),
-            );
+            for source in graph.targets(step.state, "listen")? {
+                listeners.push((step.state, source));
+            }
+            for listener in graph.targets(step.state, "listen_in")? {
+                listeners.push((listener, step.state));
+            }
             Ok(())
         }))?;
 
@@ -65,22 +74,28 @@ impl Low {
     }
 }
 
+/// The dependency graph of the steps of one state run.
 #[derive(Default)]
 struct Graph {
     states: Vec<State>,
-    /// The states that a reference means, by its module and target.
+    /// The indices of the states that a requisite can refer to, by its module (or `id` or `sls`)
+    /// and its target.
     index: BTreeMap<(String, String), Vec<usize>>,
+    /// The steps that have not been sorted yet.
     steps: BTreeMap<Key, Step>,
-    /// For each step those that wait for it, in the order of their declarations.
+    /// For each step, the steps that wait for it, in the order of their declarations.
     dependents: BTreeMap<Key, Vec<(Requisite, Key)>>,
-    /// The `order` of states that have none.
+    /// The `order` of states that set none. It is higher than every declared number.
     cap: f64,
 }
 
 impl Graph {
+    /// Creates a graph with one step for each state and no dependencies yet.
     fn new(states: Vec<State>) -> Self {
         let mut graph = Self { cap: 1.0, ..Self::default() };
-        for (at, state) in states.iter().enumerate() {
+        for (position, state) in states.iter().enumerate() {
+            // A requisite can refer to a state by its ID or name, by its SLS, or by an SLS that
+            // includes that one.
             let files = state
                 .list("__sls_included_from__")
                 .into_iter()
@@ -90,12 +105,15 @@ impl Graph {
                 .into_iter()
                 .flat_map(|module| [(module, state.id.clone()), (module, state.name.clone())]);
             for (module, target) in names.chain(files.map(|sls| ("sls", sls))) {
-                graph.index.entry((module.into(), target)).or_default().push(at);
+                graph.index.entry((module.into(), target)).or_default().push(position);
             }
 
-            graph
-                .steps
-                .insert((at, false), Step { state: at, trial: false, needs: BTreeSet::new() });
+            graph.steps.insert(
+                (position, false),
+                Step { state: position, trial: false, needs: BTreeSet::new() },
+            );
+
+            // Keep the default order above every declared order.
             let order = state.chunk.get("order").and_then(Value::as_i64).unwrap_or(0) as f64;
             if order >= graph.cap {
                 graph.cap = order + 100.0;
@@ -105,7 +123,11 @@ impl Graph {
         Self { states, ..graph }
     }
 
-    /// The states that the requisite `name` of a state lists.
+    /// Returns the indices of the states that the state at index `state` lists under the requisite
+    /// `name`.
+    ///
+    /// Fails if an item is malformed or matches no state. Only a glob of SLS names may match
+    /// nothing.
     fn targets(&self, state: usize, name: &str) -> Result<Vec<usize>, Error> {
         let state = &self.states[state];
         let mut targets = Vec::new();
@@ -138,10 +160,13 @@ impl Graph {
         Ok(targets)
     }
 
+    /// Adds the dependencies for all requisites of the state at index `state`.
     fn resolve(&mut self, state: usize) -> Result<(), Error> {
         self.states[state].settle_watch();
         for (name, requisite) in REQUISITES {
             for target in self.targets(state, name)? {
+                // With `prereq`, this state waits for the target's dry run, and the target's real
+                // run waits for this state.
                 if requisite == Requisite::Prereq {
                     self.states[state].chunk.insert("__prerequiring__".into(), true.into());
                     self.add_trial(target);
@@ -154,7 +179,8 @@ impl Graph {
         Ok(())
     }
 
-    /// A trial waits for what its state waits for.
+    /// Adds a dry-run step for the state at index `state`, unless it has one. The dry run gets the
+    /// same dependencies as the real run.
     fn add_trial(&mut self, state: usize) {
         if self.steps.contains_key(&(state, true)) {
             return;
@@ -167,7 +193,8 @@ impl Graph {
         }
     }
 
-    /// Makes a step wait, if there is that step.
+    /// Makes `step` wait for the state at index `target`. Does nothing if the step does not exist
+    /// or already has this dependency.
     fn link(&mut self, step: Key, requisite: Requisite, target: usize) {
         if self.steps.get_mut(&step).is_some_and(|step| step.needs.insert((requisite, target))) {
             self.dependents
@@ -177,18 +204,21 @@ impl Graph {
         }
     }
 
-    /// Kahn's algorithm, which takes the lowest rank among the steps that are ready.
+    /// Sorts the steps topologically with Kahn's algorithm, always taking the ready step with the
+    /// lowest rank. Fails if the requisites form a cycle.
     fn sort(&mut self) -> Result<Vec<Step>, Error> {
-        let mut waiting: BTreeMap<Key, usize> =
+        let mut pending_counts: BTreeMap<Key, usize> =
             self.steps.iter().map(|(key, step)| (*key, step.needs.len())).collect();
 
-        let free = waiting.iter().filter(|(_, needs)| **needs == 0);
-        let mut ready: BTreeSet<_> = free.map(|(key, _)| (self.rank(*key), *key)).collect();
+        let unblocked = pending_counts.iter().filter(|(_, count)| **count == 0);
+        let mut ready: BTreeSet<_> = unblocked.map(|(key, _)| (self.rank(*key), *key)).collect();
         let mut sorted = Vec::new();
         while let Some((_, key)) = ready.pop_first() {
             sorted.extend(self.steps.remove(&key));
             for (_, dependent) in self.dependents.remove(&key).unwrap_or_default() {
-                if *waiting.entry(dependent).and_modify(|needs| *needs -= 1).or_default() == 0 {
+                let remaining =
+                    pending_counts.entry(dependent).and_modify(|count| *count -= 1).or_default();
+                if *remaining == 0 {
                     ready.insert((self.rank(dependent), dependent));
                 }
             }
@@ -197,19 +227,28 @@ impl Graph {
         self.circle().map_or(Ok(sorted), Err)
     }
 
-    /// Settles the `order` of a step's state, and gives what the step is sorted by.
+    /// Computes the final `order` of a step's state, stores it in the low chunk, and returns the
+    /// step's sort key.
+    ///
+    /// Steps are sorted by the earliest order among the state and its dependents, then by the
+    /// state's own order, then by its module, name and function, and last by its result key.
     fn rank(&mut self, key: Key) -> ([i64; 2], String, String) {
-        let mut order = self.declared_order(key.0)
-            + f64::from(std::mem::take(&mut self.states[key.0].name_order)) / 10_000.0;
+        // The position in `names` is added as a fraction, and is reset so that it counts once.
+        let declared = self.declared_order(key.0);
+        let name_order = std::mem::take(&mut self.states[key.0].name_order);
+        let mut order = declared + f64::from(name_order) / 10_000.0;
         if order < 0.0 {
             order += self.cap + LAST;
         }
 
+        // Move up to the earliest dependent. As in Salt, a dependent is ignored if its requisite
+        // weighs less than that of a dependent before it.
         let mut earliest = order;
         let mut weight = Requisite::Onfail;
         for (requisite, (dependent, _)) in self.dependents.get(&key).into_iter().flatten() {
             if *requisite >= weight {
-                (earliest, weight) = (earliest.min(self.declared_order(*dependent)), *requisite);
+                earliest = earliest.min(self.declared_order(*dependent));
+                weight = *requisite;
             }
         }
 
@@ -218,10 +257,14 @@ impl Graph {
             "order".into(),
             if order.fract() == 0.0 { (order as i64).into() } else { order.into() },
         );
+
+        // Floats are not `Ord`, so the orders are compared in millionths.
         let label = format!("{}{}{}", state.module, state.name, state.function);
         ([earliest, order].map(|order| (order * 1e6).round() as i64), label, state.tag())
     }
 
+    /// Returns the `order` of the state at index `state` as a number, resolving `first`, `last` and
+    /// a missing order.
     fn declared_order(&self, state: usize) -> f64 {
         let order = self.states[state].chunk.get("order").cloned().unwrap_or_default();
         match order.as_str() {
@@ -231,7 +274,11 @@ impl Graph {
         }
     }
 
-    /// A circle among the steps that sorting has left, each of which waits for another of them.
+    /// Returns an error that describes a cycle among the steps left after sorting, or `None` if no
+    /// step is left.
+    ///
+    /// Each remaining step waits for another remaining step, so following the dependencies must
+    /// reach a cycle.
     fn circle(&self) -> Option<Error> {
         let mut path = Vec::new();
         let mut key = *self.steps.keys().next()?;
@@ -240,13 +287,13 @@ impl Graph {
             key = self.steps[&key].awaited().find(|awaited| self.steps.contains_key(awaited))?;
         }
 
-        let circle = path
+        let cycle = path
             .iter()
             .skip_while(|step| **step != key)
             .chain([&key])
             .map(|(state, _)| &self.states[*state]);
         let names: Vec<String> =
-            circle.map(|state| format!("'{}' ({})", state.id, state.place)).collect();
+            cycle.map(|state| format!("'{}' ({})", state.id, state.place)).collect();
         Some(
             self.states[key.0]
                 .place

@@ -1,10 +1,12 @@
-//! The kinds of requisites, and how one names other states.
+//! The kinds of requisites, and the references by which a requisite names other states.
 
 use crate::data::{Value, pairs, text};
 use crate::error::{Error, Place};
 
-/// Why a state waits for another. The order is Salt's weight, which decides how far a state moves
-/// up for its dependents.
+/// The kind of requisite by which one state depends on another.
+///
+/// The variants are in ascending order of Salt's weights. The weight decides which dependents can
+/// move a state earlier in the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Requisite {
     Onfail,
@@ -19,7 +21,7 @@ pub(crate) enum Requisite {
     Prereq,
 }
 
-/// Each by its name, in the order in which they are resolved.
+/// The argument name of each requisite, in the order in which requisites are resolved.
 pub(super) const REQUISITES: [(&str, Requisite); 10] = [
     ("require", Requisite::Require),
     ("require_any", Requisite::RequireAny),
@@ -33,50 +35,57 @@ pub(super) const REQUISITES: [(&str, Requisite); 10] = [
     ("onchanges_any", Requisite::OnchangesAny),
 ];
 
-/// Those that the other state may declare, with `_in`.
+/// The requisites that have an `_in` form, such as `require_in`, by which the other state declares
+/// the dependency.
 pub(super) const REVERSIBLE: [&str; 5] = ["require", "watch", "onfail", "onchanges", "prereq"];
 
-/// Whether an argument lists states that its own one depends on.
+/// Returns whether the argument `name` is a requisite that lists the dependencies of its own state,
+/// such as `require` but not `require_in`.
 pub(super) fn is_forward(name: &str) -> bool {
     ["listen", "prerequired", "onfail_stop"].contains(&name)
-        || REQUISITES.iter().any(|(own, _)| *own == name)
+        || REQUISITES.iter().any(|(requisite, _)| *requisite == name)
 }
 
-/// Whether an argument names other states, from either side.
+/// Returns whether the argument `name` is a requisite of any kind, including `use` and the `_in`
+/// forms.
 pub fn is_requisite(name: &str) -> bool {
     is_forward(name)
         || ["use", "use_in", "listen_in"].contains(&name)
         || name.strip_suffix("_in").is_some_and(|name| REVERSIBLE.contains(&name))
 }
 
-/// One item of a requisite.
+/// One item in a requisite's list, such as `pkg: nginx`, which refers to other states.
 #[derive(Debug, Clone)]
 pub(super) struct Reference {
-    /// A state module, `sls`, or `id` for any module.
+    /// The name of a state module, `sls` for a whole SLS, or `id` for a state of any module.
     pub module: String,
-    /// An ID, a name, an SLS, or a pattern of them.
+    /// The ID, state name or SLS name to look for, or a glob of these.
     pub target: String,
 }
 
 impl Reference {
-    /// `None` for an item without a target, which Salt skips.
-    pub(super) fn parse(item: &Value, place: &Place) -> Result<Option<Self>, Error> {
+    /// Parses a requisite item of the form `ID` or `module: ID`. Returns `None` for an item with a
+    /// null target, which Salt skips.
+    ///
+    /// Fails if the item has another form, or names `module.function` instead of a module.
+    pub(super) fn parse(item: &Value, location: &Place) -> Result<Option<Self>, Error> {
         let (module, target) = match &pairs(item)[..] {
             [] if item.as_str().is_some() => ("id".into(), item.clone()),
             [(module, target)] if target.is_none() || target.as_str().is_some() => {
                 (text(module), target.clone())
             }
             _ => {
-                return Err(place.refuse(format!(
+                return Err(location.refuse(format!(
                     "the requisite {} is neither 'ID' nor 'module: ID'",
                     text(item)
                 )));
             }
         };
 
-        if let Some((meant, _)) = module.split_once('.') {
-            return Err(place
-                .refuse(format!("a requisite names a module, not '{module}': write '{meant}'")));
+        if let Some((module_only, _)) = module.split_once('.') {
+            return Err(location.refuse(format!(
+                "a requisite names a module, not '{module}': write '{module_only}'"
+            )));
         }
 
         Ok(target.as_str().map(|target| Self { module, target: target.into() }))

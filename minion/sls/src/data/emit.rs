@@ -1,8 +1,9 @@
-//! Data to YAML, as the filter `yaml` and `file.serialize` write it.
+//! Writes data as YAML, in the way that Salt's `yaml` filter and `file.serialize` do.
 //!
-//! A different line in a file means a restarted service, so the text must be stock Salt's to the
-//! last quote. The layout is that of libyaml's own emitter; this module adds what PyYAML decides
-//! before it: types, quotes, order, brackets and anchors.
+//! One different line in a managed file restarts a service, so the text must be identical to stock
+//! Salt's, including its quoting. The emitter of libyaml does the layout. This module makes the
+//! decisions that PyYAML makes before it calls libyaml: types, quoting, key order, flow style and
+//! anchors.
 
 use super::python::{Json, json, number, sorted_pairs};
 use super::values::{Map, error, identity, pairs};
@@ -12,28 +13,34 @@ use minijinja::Error;
 use minijinja::value::{Value, ValueKind};
 use std::collections::HashMap;
 
-/// libyaml escapes characters beyond U+FFFF and its Rust port does not. These two, which are
-/// escaped to the same width, stand in for such a character until the lines are broken.
+/// A placeholder for characters above U+FFFF, as it is passed to the emitter and as the emitter
+/// escapes it.
+///
+/// libyaml escapes such characters, but its Rust port does not. The placeholder's escaped form has
+/// the same width as the correct escape, so lines break at the same places. It is replaced after
+/// the document has been written.
 const STAND_IN: (&str, &str) = ("\u{fffe}\u{1}", r"\uFFFE\x01");
 
-/// The serializers that [`serialize`] has.
+/// The names of the serializers that [`serialize`] supports.
 pub const SERIALIZERS: [&str; 2] = ["yaml", "json"];
 
-/// How YAML is written; the defaults are PyYAML's.
+/// The options for writing YAML. The defaults are those of PyYAML.
 #[derive(Clone, Copy)]
 pub struct Style {
-    /// Brackets everywhere, nowhere, or where a list or map holds scalars only.
+    /// Whether lists and maps are written in flow style, with brackets. `None` uses flow style only
+    /// for those that contain nothing but scalars.
     pub brackets: Option<bool>,
-    /// Keys in order, but for maps that came from pillar or SLS.
+    /// Whether map keys are sorted. Maps from pillar or SLS data can be exempted, as the next field
+    /// describes.
     pub sort_keys: bool,
-    /// Whether maps that are marked as ordered are spared that. Salt's filters spare them, its
-    /// serializer does not.
+    /// Whether maps that are marked as ordered (pillar and SLS data) keep their order even if
+    /// `sort_keys` is set. This is true for Salt's filters, and false for its serializer.
     pub keeps_order: bool,
-    /// Spaces for each depth.
+    /// The number of spaces for each level of indentation.
     pub indent: i32,
-    /// Where lines are broken, at the next space.
+    /// The column after which a long line is broken at the next space.
     pub width: i32,
-    /// Whether letters beyond ASCII are written as they are.
+    /// Whether non-ASCII characters are written literally instead of escaped.
     pub unicode: bool,
     /// Whether the document begins with `---`.
     pub explicit_start: bool,
@@ -54,7 +61,9 @@ impl Default for Style {
 }
 
 impl Style {
-    /// By PyYAML's keyword arguments; the error names one that is not built in.
+    /// Creates a style from keyword arguments of PyYAML's `dump`.
+    ///
+    /// Fails if an option is not supported. The error names that option.
     pub fn from_options(options: &saltern_wire::Map) -> Result<Self, crate::Error> {
         let mut style = Self::default();
         for (name, value) in options {
@@ -78,8 +87,11 @@ impl Style {
     }
 }
 
-/// What Salt's serializer `yaml` or `json` writes with these options: text without a last line
-/// break.
+/// Serializes `value` as Salt's serializer `yaml` or `json` does with these `options`. The text has
+/// no final line break.
+///
+/// Fails if the serializer or an option is not supported, or if `value` cannot be represented in
+/// the format.
 pub fn serialize(
     serializer: &str,
     value: &Value,
@@ -87,6 +99,8 @@ pub fn serialize(
 ) -> Result<String, crate::Error> {
     let text = match serializer {
         "yaml" => {
+            // Unlike the `yaml` filter, the serializer escapes non-ASCII characters by default and
+            // sorts ordered maps too.
             let unicode = options.get("allow_unicode").is_some_and(|allowed| allowed == true);
             dump(value, Style { unicode, keeps_order: false, ..Style::from_options(options)? })
         }
@@ -97,6 +111,7 @@ pub fn serialize(
                     "sort_keys" => style.sort_keys = value == true,
                     "ensure_ascii" => style.ascii = value == true,
                     "indent" => style.indent = value.as_u64().map(|indent| indent as usize),
+                    // These separators are Python's default when there is an indent.
                     "separators"
                         if *value == serde_json::json!([",", ": "])
                             && options.contains_key("indent") => {}
@@ -118,14 +133,15 @@ pub fn serialize(
         }
     };
 
+    // Strip the final line break, and the document end marker that may follow a plain scalar.
     let text = text.map_err(crate::Error::other)?;
     Ok(text.strip_suffix("\n...\n").or(text.strip_suffix('\n')).unwrap_or(&text).into())
 }
 
-/// A document with a line break at its end.
+/// Writes `value` as a YAML document that ends with a line break.
 ///
-/// # Errors
-/// Undefined and functions have no YAML.
+/// Fails if `value` contains something that YAML cannot represent, such as an undefined value or a
+/// function.
 pub fn dump(value: &Value, style: Style) -> Result<String, Error> {
     let mut out = Vec::new();
     let mut writer = Writer {
@@ -136,8 +152,11 @@ pub fn dump(value: &Value, style: Style) -> Result<String, Error> {
         replaced: Vec::new(),
     };
 
+    // Find the lists and maps that occur more than once, because they need anchors.
     writer.find_repeated(value);
     writer.repeated.retain(|_, anchor| anchor.is_some());
+
+    // Write the document.
     writer.emitter.set_output_string(&mut out);
     writer.emitter.set_unicode(style.unicode);
     writer.emitter.set_indent(style.indent);
@@ -147,31 +166,38 @@ pub fn dump(value: &Value, style: Style) -> Result<String, Error> {
     writer.node(value)?;
     writer.emit(Event::document_end(true))?;
     writer.emit(Event::stream_end())?;
+
+    // Replace each placeholder with the escape that libyaml writes for the original character.
     let replaced = std::mem::take(&mut writer.replaced);
     drop(writer);
-    let text = String::from_utf8(out).map_err(|wrong| error(wrong.to_string()))?;
-    Ok(replaced
-        .into_iter()
-        .fold(text, |text, c| text.replacen(STAND_IN.1, &format!("\\U{:08X}", u32::from(c)), 1)))
+    let mut text = String::from_utf8(out).map_err(|cause| error(cause.to_string()))?;
+    for character in replaced {
+        text = text.replacen(STAND_IN.1, &format!("\\U{:08X}", u32::from(character)), 1);
+    }
+    Ok(text)
 }
 
+/// A writer that turns values into events for libyaml's emitter.
 struct Writer<'a> {
     emitter: Emitter<'a>,
     style: Style,
-    /// Lists and maps that occur more than once, by identity, with their anchor: empty until the
-    /// first was written.
+    /// The anchors of the lists and maps that occur more than once, by object identity. An anchor
+    /// is empty until its first occurrence has been written. During the search for repeats, `None`
+    /// marks an object that was seen only once.
     repeated: HashMap<usize, Option<String>>,
+    /// The number of anchors written so far.
     anchors: usize,
-    /// The characters that a [`STAND_IN`] was written for, in order.
+    /// The characters that were replaced by a placeholder, in the order of the output.
     replaced: Vec<char>,
 }
 
 impl Writer<'_> {
     fn emit(&mut self, event: Event) -> Result<(), Error> {
-        self.emitter.emit(event).map_err(|wrong| error(format!("yaml: {wrong}")))
+        self.emitter.emit(event).map_err(|cause| error(format!("yaml: {cause}")))
     }
 
-    /// PyYAML gives an anchor to every list and map that occurs twice.
+    /// Records the lists and maps that occur more than once in `value`. PyYAML gives each of them
+    /// an anchor.
     fn find_repeated(&mut self, value: &Value) {
         let Some(identity) = identity(value) else { return };
         if let Some(anchor) = self.repeated.get_mut(&identity) {
@@ -181,21 +207,33 @@ impl Writer<'_> {
 
         self.repeated.insert(identity, None);
         if value.kind() == ValueKind::Map {
-            pairs(value).iter().for_each(|(_, value)| self.find_repeated(value));
+            for (_, entry) in &pairs(value) {
+                self.find_repeated(entry);
+            }
         } else {
-            value.try_iter().into_iter().flatten().for_each(|item| self.find_repeated(&item));
+            for item in value.try_iter().into_iter().flatten() {
+                self.find_repeated(&item);
+            }
         }
     }
 
+    /// Writes `value` and everything nested in it as a YAML node. Fails for values that YAML cannot
+    /// represent.
     fn node(&mut self, value: &Value) -> Result<(), Error> {
+        // A repeated list or map gets an anchor the first time, and is written as an alias after
+        // that.
         let mut anchor = None;
-        if let Some(known) = identity(value).and_then(|identity| self.repeated.get_mut(&identity)) {
-            if let Some(known) = known.clone().filter(|known| !known.is_empty()) {
-                return self.emit(Event::alias(&known));
+        if let Some(assigned_anchor) =
+            identity(value).and_then(|identity| self.repeated.get_mut(&identity))
+        {
+            if let Some(assigned_anchor) =
+                assigned_anchor.clone().filter(|assigned_anchor| !assigned_anchor.is_empty())
+            {
+                return self.emit(Event::alias(&assigned_anchor));
             }
             self.anchors += 1;
             anchor = Some(format!("id{:03}", self.anchors));
-            known.clone_from(&anchor);
+            assigned_anchor.clone_from(&anchor);
         }
 
         let anchor = anchor.as_deref();
@@ -204,14 +242,14 @@ impl Writer<'_> {
                 let is_ordered = value.downcast_object_ref::<Map>().is_some_and(Map::is_ordered);
                 let sorted = self.style.sort_keys && !(is_ordered && self.style.keeps_order);
 
-                // Keys that cannot be compared stay in their order.
+                // If the keys cannot be compared with each other, they keep their order.
                 let entries = if sorted {
                     sorted_pairs(value).unwrap_or_else(|_| pairs(value))
                 } else {
                     pairs(value)
                 };
-                let brackets = self.brackets(entries.iter().flat_map(|(key, value)| [key, value]));
-                let style = if brackets { MappingStyle::Flow } else { MappingStyle::Block };
+                let is_flow = self.brackets(entries.iter().flat_map(|(key, value)| [key, value]));
+                let style = if is_flow { MappingStyle::Flow } else { MappingStyle::Block };
                 self.emit(Event::mapping_start(anchor, None, true, style))?;
                 for (key, value) in &entries {
                     self.node(key)?;
@@ -234,11 +272,14 @@ impl Writer<'_> {
                 self.emit(Event::sequence_end())
             }
             ValueKind::String => {
-                // Plain only if it would be read back as text.
+                // A string may go without quotes only if it would be read back as the same string.
                 let text = value.as_str().unwrap_or_default();
                 let plain = resolve(text).as_str() == Some(text)
                     && !["=", "<<"].contains(&text)
                     && !is_date(text);
+
+                // Replace characters above U+FFFF with a placeholder, which `dump` later turns into
+                // libyaml's escape.
                 let is_wide = |c: char| c > '\u{ffff}';
                 self.replaced.extend(text.chars().filter(|c| is_wide(*c)));
 
@@ -255,7 +296,7 @@ impl Writer<'_> {
             ValueKind::None => self.plain("null"),
             ValueKind::Bool => self.plain(if value.is_true() { "true" } else { "false" }),
             ValueKind::Number => {
-                // YAML 1.1 knows a float by its dot, also before an exponent.
+                // YAML 1.1 recognizes a float by its dot, so one is needed even before an exponent.
                 let text = match number(value) {
                     text if text.contains("inf") || text.contains("nan") => {
                         text.replace("inf", ".inf").replace("nan", ".nan")
@@ -269,31 +310,37 @@ impl Writer<'_> {
         }
     }
 
+    /// Writes `text` as a scalar without quotes or a tag.
     fn plain(&mut self, text: &str) -> Result<(), Error> {
         self.emit(Event::scalar(None, None, text, true, false, ScalarStyle::Any))
     }
 
-    fn brackets<'b>(&self, mut inside: impl Iterator<Item = &'b Value>) -> bool {
+    /// Returns whether a list or map with these `children` is written in flow style.
+    fn brackets<'b>(&self, mut children: impl Iterator<Item = &'b Value>) -> bool {
         self.style.brackets.unwrap_or_else(|| {
-            inside.all(|value| {
+            children.all(|value| {
                 !matches!(value.kind(), ValueKind::Map | ValueKind::Seq | ValueKind::Iterable)
             })
         })
     }
 }
 
-/// Salt reads dates as text, but writes them in quotes: the type is still there for the emitter.
+/// Returns whether `text` looks like a YAML date or timestamp.
+///
+/// Salt reads dates as strings, but PyYAML's emitter still recognizes the timestamp type and
+/// therefore quotes them.
 fn is_date(text: &str) -> bool {
     let part = |range: std::ops::Range<usize>, digits: bool| {
         text.get(range).is_some_and(|part| {
             part.bytes().all(|c| if digits { c.is_ascii_digit() } else { c == b'-' })
         })
     };
-    let day = part(0..4, true)
+    let starts_with_date = part(0..4, true)
         && part(4..5, false)
         && part(5..7, true)
         && part(7..8, false)
         && part(8..10, true);
-    day && (text.len() == 10
-        || text[10..].starts_with(['T', 't', ' ', '\t']) && text[11..].contains(':'))
+    starts_with_date
+        && (text.len() == 10
+            || text[10..].starts_with(['T', 't', ' ', '\t']) && text[11..].contains(':'))
 }

@@ -1,18 +1,20 @@
-//! Salt's ways to look into nested data and to merge it.
+//! Lookups in nested data and merging of nested data, with Salt's semantics.
 
 use super::values::{List, Map, changeable, deep_copy, get, pairs};
 use super::{Value, ValueKind, items, yaml};
 
-/// How two maps become one.
+/// A strategy for merging one map into another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Strategy {
-    /// At every depth; with `lists`, lists are joined instead of replaced.
+    /// Merge nested maps at every depth. If `lists` is set, lists are joined instead of replaced.
     Recurse { lists: bool },
-    /// A later key at the top replaces the earlier one.
+    /// Replace the whole value of each top-level key.
     Overwrite,
 }
 
 impl Strategy {
+    /// Returns the strategy that Salt calls `name`. The default is `recurse`. Fails if the strategy
+    /// is not supported.
     pub(crate) fn named(name: Option<&str>, lists: bool) -> Result<Self, String> {
         match name {
             None | Some("smart" | "recurse") => Ok(Self::Recurse { lists }),
@@ -24,7 +26,8 @@ impl Strategy {
         }
     }
 
-    /// Changes the map `into`.
+    /// Merges the map `over` into the map `into` in place. Does nothing if `into` is not a mutable
+    /// map.
     pub(crate) fn apply(self, into: &Value, over: &Value) {
         let Some(map) = into.downcast_object_ref::<Map>() else { return };
         for (key, value) in pairs(over) {
@@ -37,21 +40,25 @@ impl Strategy {
     }
 }
 
-/// `over` laid on a copy of `under`.
-pub(crate) fn merge(under: &Value, over: &Value, lists: bool) -> Value {
-    update(&deep_copy(under), over, lists)
+/// Returns a deep copy of `under` with `over` merged into it. If `merge_lists` is set, lists are
+/// joined instead of replaced.
+pub(crate) fn merge(under: &Value, over: &Value, merge_lists: bool) -> Value {
+    update(&deep_copy(under), over, merge_lists)
 }
 
-/// `over` laid on `under`, whose maps are changed in place. With `lists`, a list gains the items
-/// that it lacks.
-pub(crate) fn update(under: &Value, over: &Value, lists: bool) -> Value {
+/// Merges `over` into `under` recursively and returns the result. The maps of `under` are changed
+/// in place.
+///
+/// If `merge_lists` is set, a list gains the items of the other list that it lacks. In all other
+/// cases, the value from `over` replaces the value from `under`.
+pub(crate) fn update(under: &Value, over: &Value, merge_lists: bool) -> Value {
     match (under.kind(), over.kind()) {
         (ValueKind::Map, ValueKind::Map) => {
             let under = changeable(under);
-            Strategy::Recurse { lists }.apply(&under, over);
+            Strategy::Recurse { lists: merge_lists }.apply(&under, over);
             under
         }
-        (ValueKind::Seq, ValueKind::Seq) if lists => {
+        (ValueKind::Seq, ValueKind::Seq) if merge_lists => {
             let old = items(under);
             let new = items(over);
             List::value(
@@ -65,21 +72,29 @@ pub(crate) fn update(under: &Value, over: &Value, lists: bool) -> Value {
     }
 }
 
-/// The value at a path like `a:b:0`. Within a list a part is the key of the first map that has it,
-/// or else a position.
+/// Returns the value at `path` in `root`, or `None` if there is none. `path` is a string such as
+/// `a:b:0`, or a list of keys.
+///
+/// Within a list, a part of the string selects that key in the first map that has it. If no map has
+/// the key, the part is used as an index.
 pub fn find(root: &Value, path: &Value, delimiter: &str) -> Option<Value> {
     let Some(path) = path.as_str() else {
-        return items(path).into_iter().try_fold(root.clone(), |at, key| get(&at, key));
+        return items(path).into_iter().try_fold(root.clone(), |current, key| get(&current, key));
     };
 
+    // Try each part as a string first, and then as the YAML scalar that it spells, such as a
+    // number.
     let entry = |map: &Value, part: &str| get(map, part).or_else(|| get(map, yaml::resolve(part)));
-    path.split(delimiter).try_fold(root.clone(), |at, part| {
-        if at.kind() != ValueKind::Seq {
-            return entry(&at, part);
+    path.split(delimiter).try_fold(root.clone(), |current, part| {
+        if current.kind() != ValueKind::Seq {
+            return entry(&current, part);
         }
         let by_position = || {
-            at.get_item(&part.parse::<i64>().ok()?.into()).ok().filter(|item| !item.is_undefined())
+            current
+                .get_item(&part.parse::<i64>().ok()?.into())
+                .ok()
+                .filter(|item| !item.is_undefined())
         };
-        items(&at).iter().find_map(|item| entry(item, part)).or_else(by_position)
+        items(&current).iter().find_map(|item| entry(item, part)).or_else(by_position)
     })
 }

@@ -1,8 +1,7 @@
-//! Data as Python has it: keys of any scalar type, lists and maps that are shared and can change,
-//! and their texts.
+//! Data that behaves like Python's, and its conversion to and from text.
 //!
-//! JSON cannot hold all of that, so data stays a [`Value`] until it leaves the engine through
-//! [`to_json`].
+//! Map keys can be of any scalar type, and lists and maps are shared and mutable. JSON cannot
+//! represent all of that, so data stays a [`Value`] until it leaves the engine through [`to_json`].
 
 #![allow(
     clippy::wildcard_enum_match_arm,
@@ -30,15 +29,17 @@ use saltern_wire::Value as Json;
 use saltern_wire::target::Glob;
 use std::ops::Range;
 
-/// Data from JSON. Maps are `ordered` if they stand for pillar or SLS data, whose keys the filter
-/// `yaml` does not sort.
+/// Converts JSON to a template value.
+///
+/// Set `ordered` for pillar and SLS data. The `yaml` filter then keeps the order of the maps' keys
+/// instead of sorting them.
 pub fn from_json(json: &Json, ordered: bool) -> Value {
     match json {
         Json::Null => Value::from(()),
-        Json::Bool(truth) => Value::from(*truth),
+        Json::Bool(boolean) => Value::from(*boolean),
         Json::Number(number) => {
-            let whole = number.as_i64().map(Value::from).or(number.as_u64().map(Value::from));
-            whole.unwrap_or_else(|| number.as_f64().into())
+            let integer = number.as_i64().map(Value::from).or(number.as_u64().map(Value::from));
+            integer.unwrap_or_else(|| number.as_f64().into())
         }
         Json::String(text) => text.as_str().into(),
         Json::Array(items) => {
@@ -53,8 +54,10 @@ pub fn from_json(json: &Json, ordered: bool) -> Value {
     }
 }
 
-/// Data as JSON. Keys, and numbers that JSON lacks, become text. See [`is_binary`] for what is
-/// lost.
+/// Converts a template value to JSON.
+///
+/// Map keys become strings, as do numbers that JSON cannot represent. Bytes that are not UTF-8 are
+/// replaced by a description (see [`is_binary`]).
 pub fn to_json(value: &Value) -> Json {
     match value.kind() {
         ValueKind::None | ValueKind::Undefined => Json::Null,
@@ -74,12 +77,13 @@ pub fn to_json(value: &Value) -> Json {
     }
 }
 
-/// Whether it is bytes that are no text, of which [`to_json`] gives a description only.
+/// Returns whether `value` holds bytes that are not UTF-8. [`to_json`] replaces such a value with a
+/// description of it.
 pub fn is_binary(value: &Value) -> bool {
     value.kind() == ValueKind::Bytes && value.as_str().is_none()
 }
 
-/// The items of a list; any other value as the only item.
+/// Returns the items of a list. Any other value is treated as a list of one.
 pub(crate) fn items(value: &Value) -> Vec<Value> {
     match value.kind() {
         ValueKind::Seq | ValueKind::Iterable => iterate(value).unwrap_or_default(),
@@ -87,12 +91,13 @@ pub(crate) fn items(value: &Value) -> Vec<Value> {
     }
 }
 
-/// A plain map of these entries.
+/// Creates a map value from `entries`. The map acts as a plain Python `dict`, so the `yaml` filter
+/// sorts its keys.
 pub fn map_of<K: Into<Value>>(entries: impl IntoIterator<Item = (K, Value)>) -> Value {
     Map::value(entries.into_iter().map(|(key, value)| (key.into(), value)).collect(), false)
 }
 
-/// A list of these items.
+/// Creates a mutable list value from `items`.
 pub(crate) fn list_of<T: Into<Value>>(items: impl IntoIterator<Item = T>) -> Value {
     List::value(items.into_iter().map(Into::into).collect())
 }
@@ -110,11 +115,12 @@ pub(crate) fn join_overlapping(mut ranges: Vec<Range<usize>>) -> Vec<Range<usize
     ranges
 }
 
+/// Returns whether `text` contains a glob wildcard.
 pub(crate) fn is_pattern(text: &str) -> bool {
     text.contains(['*', '?', '['])
 }
 
-/// Python's `fnmatch`.
+/// Returns whether `name` matches the glob `pattern`, by the rules of Python's `fnmatch`.
 pub(crate) fn fits(pattern: &str, name: &str) -> bool {
     if is_pattern(pattern) { Glob::new(pattern).matches(name) } else { pattern == name }
 }

@@ -1,14 +1,18 @@
-//! Data as JSON that loses neither bytes nor the types of keys: how a pillar travels to its minion.
+//! A JSON encoding of template data that preserves bytes and the types of map keys. Masters send a
+//! pillar to its minion in this form.
 //!
-//! A key is written as the JSON text of itself. Bytes are an object whose only key is no JSON text.
+//! Each map key is written as its own JSON text, so a string key includes its quotes. Bytes are
+//! written as `{"bytes": base64}`. That cannot be mistaken for a map, because `bytes` without
+//! quotes is not JSON text.
 
 use super::{List, Map, Value, ValueKind, from_json, items, pairs, text, to_json};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use saltern_wire::Value as Json;
 
+/// The only key of a JSON object that encodes bytes.
 const BYTES: &str = "bytes";
 
-/// What [`unpack`] reads.
+/// Encodes `value` as JSON that preserves bytes and the types of map keys. [`unpack`] reverses it.
 pub fn pack(value: &Value) -> Json {
     match value.kind() {
         ValueKind::Map => {
@@ -22,8 +26,10 @@ pub fn pack(value: &Value) -> Json {
     }
 }
 
-/// What [`pack`] was given. Maps are plain ones, whose keys the filter `yaml` sorts: so they reach
-/// a minion of Salt.
+/// Decodes JSON that [`pack`] produced.
+///
+/// The maps in the result are not marked as ordered, so the `yaml` filter sorts their keys. A
+/// pillar reaches a stock Salt minion in the same way.
 pub fn unpack(json: &Json) -> Value {
     if let Some(Ok(bytes)) = json[BYTES].as_str().map(|text| BASE64_STANDARD.decode(text)) {
         return Value::from_bytes(bytes);
@@ -39,7 +45,8 @@ pub fn unpack(json: &Json) -> Value {
     }
 }
 
-/// What [`to_json`] makes of [`unpack`], without copying every value twice.
+/// Converts packed JSON to plain JSON. The result equals `to_json(&unpack(&json))`, but the values
+/// are not copied twice.
 pub fn unpack_to_json(json: Json) -> Json {
     if json[BYTES].is_string() {
         return to_json(&unpack(&json));
@@ -55,6 +62,8 @@ pub fn unpack_to_json(json: Json) -> Json {
     }
 }
 
+/// Returns the JSON text of a map key. A string that needs no escapes is quoted directly, which is
+/// faster.
 fn pack_key(key: &Value) -> String {
     let plain = key
         .as_str()
@@ -62,6 +71,7 @@ fn pack_key(key: &Value) -> String {
     plain.map_or_else(|| to_json(key).to_string(), |text| ["\"", text, "\""].concat())
 }
 
+/// Parses a map key from its JSON text. Text that is not JSON becomes a string key.
 fn unpack_key(text: &str) -> Value {
     if let Ok(plain) = serde_json::from_str::<&str>(text) {
         return plain.into();

@@ -1,37 +1,42 @@
-//! Values as text: as Python prints them, and as its `json` module writes them.
+//! Formats values as Python prints them, and as its `json` module writes them.
 
 use super::values::{List, Map, error, pairs, sort};
 use minijinja::Error;
 use minijinja::value::{Value, ValueKind};
 use saltern_wire::value::quoted;
 
-/// Python's `str()`.
+/// Formats `value` as Python's `str()` does.
 pub fn text(value: &Value) -> String {
     plain_text(value).map_or_else(|| show(value, false), str::to_owned)
 }
 
-/// Not `as_str` alone: that gives the text of bytes too.
+/// Returns the text of `value` if it is a string. Unlike `Value::as_str`, returns `None` for bytes.
 fn plain_text(value: &Value) -> Option<&str> {
     value.as_str().filter(|_| value.kind() == ValueKind::String)
 }
 
-/// Python's `repr()`.
+/// Formats `value` as Python's `repr()` does.
 pub fn repr(value: &Value) -> String {
     show(value, false)
 }
 
-/// What `{{ value }}` prints. Salt prints text with a line break or a tab in a map in double
-/// quotes, because YAML reads those back, where it would take Python's `\n` in single quotes for
-/// two characters.
+/// Returns the text that `{{ value }}` prints in a template.
+///
+/// This is Python's `str()`, except that Salt puts a map's string values in double quotes if they
+/// contain a line break or a tab. YAML reads those back correctly, whereas it would read Python's
+/// `\n` in single quotes as two characters.
 pub fn printed(value: &Value) -> String {
-    plain_text(value).map_or_else(
-        || if value.is_undefined() { String::new() } else { show(value, true) },
-        str::to_owned,
-    )
+    match plain_text(value) {
+        Some(text) => text.to_owned(),
+        None if value.is_undefined() => String::new(),
+        None => show(value, true),
+    }
 }
 
+/// Formats `value` as Python's `repr()` does. If `for_yaml` is set, a map's string values that
+/// contain a line break or a tab are written as JSON strings, which YAML can read back.
 fn show(value: &Value, for_yaml: bool) -> String {
-    let items = || {
+    let formatted_items = || {
         value.try_iter().into_iter().flatten().map(|item| show(&item, for_yaml)).collect::<Vec<_>>()
     };
     match value.kind() {
@@ -44,34 +49,38 @@ fn show(value: &Value, for_yaml: bool) -> String {
             format!("b{}", quoted(&String::from_utf8_lossy(value.as_bytes().unwrap_or_default())))
         }
         ValueKind::Map if value.is_kwargs() || value.downcast_object_ref::<Map>().is_some() => {
-            let entry = |(key, value): (Value, Value)| {
-                let breaks =
+            let format_entry = |(key, value): (Value, Value)| {
+                let needs_json_quotes =
                     value.as_str().filter(|text| for_yaml && text.contains(['\n', '\r', '\t']));
                 format!(
                     "{}: {}",
                     repr(&key),
-                    breaks.map_or_else(|| show(&value, for_yaml), |text| json_text(text, false))
+                    needs_json_quotes
+                        .map_or_else(|| show(&value, for_yaml), |text| json_text(text, false))
                 )
             };
-            format!("{{{}}}", pairs(value).into_iter().map(entry).collect::<Vec<_>>().join(", "))
+            format!(
+                "{{{}}}",
+                pairs(value).into_iter().map(format_entry).collect::<Vec<_>>().join(", ")
+            )
         }
-        ValueKind::Seq if value.is_tuple() => match &items()[..] {
+        ValueKind::Seq if value.is_tuple() => match &formatted_items()[..] {
             [one] => format!("({one},)"),
             many => format!("({})", many.join(", ")),
         },
-        // The sum of two lists is an iterator in minijinja.
+        // minijinja represents the sum of two lists as an iterable, which must print as a list too.
         ValueKind::Seq | ValueKind::Iterable => {
             match value.downcast_object_ref::<List>().and_then(|list| list.view) {
-                Some(view) => format!("{view}([{}])", items().join(", ")),
-                None => format!("[{}]", items().join(", ")),
+                Some(view) => format!("{view}([{}])", formatted_items().join(", ")),
+                None => format!("[{}]", formatted_items().join(", ")),
             }
         }
         _ => value.to_string(),
     }
 }
 
-/// A number as Python prints it: whole floats with `.0`, large and small ones with an exponent of
-/// two digits or more.
+/// Formats a number as Python does. Integral floats end in `.0`, and very large or small floats get
+/// an exponent of at least two digits.
 pub(crate) fn number(value: &Value) -> String {
     if value.is_integer() {
         return value.to_string();
@@ -89,8 +98,9 @@ pub(crate) fn number(value: &Value) -> String {
         .into();
     }
 
-    let short = format!("{float:e}");
-    let Some((digits, exponent)) = short.split_once('e') else { return short };
+    // Python uses scientific notation below 1e-4 and from 1e16 on.
+    let scientific = format!("{float:e}");
+    let Some((digits, exponent)) = scientific.split_once('e') else { return scientific };
     match exponent.parse::<i32>() {
         Ok(exponent) if !(-4..16).contains(&exponent) => {
             let sign = if exponent < 0 { '-' } else { '+' };
@@ -100,27 +110,30 @@ pub(crate) fn number(value: &Value) -> String {
     }
 }
 
-/// How JSON is written.
+/// The options for writing JSON, as in Python's `json.dumps`.
 #[derive(Clone, Copy, Default)]
 pub struct Json {
-    /// Keys in order, at every depth.
+    /// Whether map keys are sorted, at every depth.
     pub sort_keys: bool,
-    /// Everything beyond ASCII as an escape.
+    /// Whether non-ASCII characters are escaped.
     pub ascii: bool,
-    /// A line for every item, indented by so many spaces for each depth.
+    /// The number of spaces for each level of indentation, with one item on each line. `None`
+    /// writes everything on one line.
     pub indent: Option<usize>,
 }
 
-/// JSON as Python's `json.dumps` writes it, spaces included.
+/// Writes `value` exactly as Python's `json.dumps` does, including the spaces.
 ///
-/// # Errors
-/// Undefined, functions and bytes have no JSON, and keys that cannot be compared cannot be sorted.
+/// Fails if `value` contains an undefined value, a function or bytes, or if keys that cannot be
+/// compared have to be sorted.
 pub fn json(value: &Value, style: Json) -> Result<String, Error> {
     let mut out = String::new();
     write_json(&mut out, value, style, 1)?;
     Ok(out)
 }
 
+/// Appends `value` to `out` as JSON. `depth` is the indentation level of the value's items, which
+/// is 1 at the top.
 fn write_json(out: &mut String, value: &Value, style: Json, depth: usize) -> Result<(), Error> {
     match value.kind() {
         ValueKind::None => out.push_str("null"),
@@ -134,6 +147,7 @@ fn write_json(out: &mut String, value: &Value, style: Json, depth: usize) -> Res
         ValueKind::Map => {
             let entries = if style.sort_keys { sorted_pairs(value)? } else { pairs(value) };
             write_items(out, ['{', '}'], entries, style, depth, |out, (key, value)| {
+                // JSON keys are strings, so Python converts the other scalars.
                 let key = match key.kind() {
                     ValueKind::String => text(&key),
                     ValueKind::None => "null".into(),
@@ -158,44 +172,46 @@ fn write_json(out: &mut String, value: &Value, style: Json, depth: usize) -> Res
     Ok(())
 }
 
+/// Appends a JSON array or object to `out`, with its brackets, separators and indentation.
+/// `write_item` appends one item.
 fn write_items<T>(
     out: &mut String,
     [open, close]: [char; 2],
     items: Vec<T>,
     style: Json,
     depth: usize,
-    one: impl Fn(&mut String, T) -> Result<(), Error>,
+    write_item: impl Fn(&mut String, T) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let line = |depth: usize| {
+    let line_break = |depth: usize| {
         style.indent.map(|width| format!("\n{}", " ".repeat(width * depth))).unwrap_or_default()
     };
-    let empty = items.is_empty();
+    let is_empty = items.is_empty();
     out.push(open);
 
     for (index, item) in items.into_iter().enumerate() {
         if index > 0 {
             out.push_str(if style.indent.is_some() { "," } else { ", " });
         }
-        out.push_str(&line(depth));
-        one(out, item)?;
+        out.push_str(&line_break(depth));
+        write_item(out, item)?;
     }
 
-    if !empty {
-        out.push_str(&line(depth - 1));
+    if !is_empty {
+        out.push_str(&line_break(depth - 1));
     }
 
     out.push(close);
     Ok(())
 }
 
-/// The pairs of a map in the order of their keys.
+/// Returns the entries of a map, sorted by key. Fails if the keys cannot be compared.
 pub(crate) fn sorted_pairs(map: &Value) -> Result<Vec<(Value, Value)>, Error> {
     let mut keys: Vec<Value> = map.try_iter()?.collect();
     sort(&mut keys, Value::clone, false)?;
     keys.into_iter().map(|key| map.get_item(&key).map(|value| (key, value))).collect()
 }
 
-/// Text as JSON has it.
+/// Returns `text` as a quoted JSON string. If `ascii` is set, non-ASCII characters are escaped.
 pub(crate) fn json_text(text: &str, ascii: bool) -> String {
     let mut out = String::from('"');
     for c in text.chars() {

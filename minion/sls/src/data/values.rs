@@ -1,8 +1,8 @@
-//! Lists and maps that a template can change, as Python's can.
+//! Mutable lists and maps for templates, which behave like Python's.
 //!
-//! minijinja's own are fixed, but two thirds of all Salt trees call `append` or `update`. A change
-//! must be seen through every name of the same thing, so both are objects that are shared and never
-//! copied unless Python would copy them.
+//! minijinja's own lists and maps are immutable, but two thirds of all Salt trees call `append` or
+//! `update`. A change must be visible through every variable that refers to the same object. These
+//! objects are therefore shared, and are copied only where Python would copy them.
 
 use indexmap::IndexMap;
 use minijinja::value::{
@@ -13,91 +13,102 @@ use parking_lot::RwLock;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// Creates the error for a mistake at which Python would raise an exception.
+/// Creates the template error for a mistake at which Python would raise an exception.
 pub(crate) fn error(message: impl Into<String>) -> Error {
     crate::Error::new(crate::ErrorKind::Other, message).into_jinja()
 }
 
-/// A map that can change.
+/// A shared, mutable map that behaves like a Python `dict`.
 #[derive(Debug, Default)]
 pub struct Map {
     entries: RwLock<IndexMap<Value, Value>>,
-    /// Python's difference between an `OrderedDict` and a `dict`. The filter `yaml` sorts the keys
-    /// of the second only.
+    /// Whether the map acts as Python's `OrderedDict` instead of a `dict`. The `yaml` filter sorts
+    /// only the keys of a `dict`.
     ordered: bool,
 }
 
-/// A list that can change.
+/// A shared, mutable list that behaves like a Python `list`.
 #[derive(Debug, Default)]
 pub struct List {
     items: RwLock<Vec<Value>>,
-    /// The type that Python prints around the keys, values or items of a map.
+    /// The name of the Python view type, such as `dict_keys`, if the list came from a map's
+    /// `keys()`, `values()` or `items()`. Python prints this name around the items.
     pub(super) view: Option<&'static str>,
 }
 
 impl Map {
-    /// A map as a value. `ordered` is true for what came through the YAML renderer: pillar and SLS.
+    /// Creates a map and wraps it in a template value. Set `ordered` for data from the YAML
+    /// renderer, which means pillar and SLS data.
     pub fn value(entries: IndexMap<Value, Value>, ordered: bool) -> Value {
         Value::from_object(Self { entries: RwLock::new(entries), ordered })
     }
 
-    /// Whether the filter `yaml` keeps the order of the keys.
+    /// Returns whether the `yaml` filter keeps the order of this map's keys instead of sorting
+    /// them.
     pub fn is_ordered(&self) -> bool {
         self.ordered
     }
 
-    /// The entries of this moment. A copy: while a lock is held, nothing else may look at the map,
-    /// not even a comparison.
+    /// Returns a copy of the current entries.
+    ///
+    /// The copy lets the caller work without holding the map's lock. While the lock is held, any
+    /// other access to the map, even a comparison, could deadlock.
     pub fn entries(&self) -> IndexMap<Value, Value> {
         self.entries.read().clone()
     }
 
-    /// The value of a key, without the methods that `get_value` also finds.
+    /// Returns the value of `key`. Unlike attribute access in a template, this never returns a
+    /// method such as `items`.
     pub fn get(&self, key: &Value) -> Option<Value> {
         self.entries.read().get(key).cloned()
     }
 
-    fn change<T>(&self, work: impl FnOnce(&mut IndexMap<Value, Value>) -> T) -> T {
-        work(&mut self.entries.write())
+    /// Calls `operation` on the entries while holding the write lock.
+    fn change<T>(&self, operation: impl FnOnce(&mut IndexMap<Value, Value>) -> T) -> T {
+        operation(&mut self.entries.write())
     }
 
-    /// Sets a key to a value that does not hold this map.
+    /// Sets `key` to `value`. The caller must ensure that `value` does not contain this map.
     pub fn insert(&self, key: Value, value: Value) {
         self.change(|own| own.insert(key, value));
     }
 }
 
 impl List {
-    /// A list as a value.
+    /// Creates a list and wraps it in a template value.
     pub fn value(items: Vec<Value>) -> Value {
         Value::from_object(Self { items: RwLock::new(items), view: None })
     }
 
+    /// Creates a list that prints like the Python view type `name`, such as `dict_keys`.
     fn view(name: &'static str, items: impl Iterator<Item = Value>) -> Value {
         Value::from_object(Self { items: RwLock::new(items.collect()), view: Some(name) })
     }
 
-    /// The items of this moment, a copy for the reason given at [`Map::entries`].
+    /// Returns a copy of the current items, so that the caller can use them without holding the
+    /// list's lock.
     pub fn items(&self) -> Vec<Value> {
         self.items.read().clone()
     }
 
-    fn change<T>(&self, work: impl FnOnce(&mut Vec<Value>) -> T) -> T {
-        work(&mut self.items.write())
+    /// Calls `operation` on the items while holding the write lock.
+    fn change<T>(&self, operation: impl FnOnce(&mut Vec<Value>) -> T) -> T {
+        operation(&mut self.items.write())
     }
 }
 
-/// A Python tuple.
+/// Creates a Python tuple of `items`.
 pub(crate) fn tuple(items: impl IntoIterator<Item = Value>) -> Value {
     Value::from(Tuple::from(items.into_iter().collect::<Vec<_>>()))
 }
 
-/// The value of a key; `None` also for what is no map.
+/// Returns the value of `key` in `map`. Returns `None` if the key is missing or `map` is not a map.
 pub(crate) fn get(map: &Value, key: impl Into<Value>) -> Option<Value> {
     map.as_object().filter(|_| map.kind() == ValueKind::Map)?.get_value(&key.into())
 }
 
-/// The entries that the arguments of `dict` or `update` bring: maps, and lists of pairs.
+/// Collects the entries from the arguments of Python's `dict()` or `update()`. Each argument is a
+/// map or a list of pairs.
 pub(crate) fn entries_of(sources: &[Value]) -> Result<IndexMap<Value, Value>, Error> {
     let mut entries = Vec::new();
     for source in sources {
@@ -112,19 +123,21 @@ pub(crate) fn entries_of(sources: &[Value]) -> Result<IndexMap<Value, Value>, Er
     Ok(entries.into_iter().map(|(key, value)| (key, changeable(&value))).collect())
 }
 
-/// What tells a list or map from an equal one.
+/// Returns the address of a mutable list or map, like Python's `id()`. Returns `None` for any other
+/// value.
 pub(super) fn identity(value: &Value) -> Option<usize> {
     let map = value.downcast_object::<Map>().map(|map| Arc::as_ptr(&map).addr());
     map.or_else(|| value.downcast_object::<List>().map(|list| Arc::as_ptr(&list).addr()))
 }
 
-/// Refuses to put `value` into a container that it holds: nothing could print or compare the
-/// result.
+/// Fails if putting `value` into `container` would create a cycle, because a cyclic value could be
+/// neither printed nor compared.
 pub(crate) fn check_acyclic(container: &Value, value: &Value) -> Result<(), Error> {
-    // A namespace is minijinja's own, and has no identity that we could read.
+    // A container without an address is one of minijinja's namespaces, so minijinja has to compare
+    // it.
     let same = identity(container).map_or_else(
         || minijinja::tests::is_sameas(container, value),
-        |own| identity(value) == Some(own),
+        |address| identity(value) == Some(address),
     );
 
     match value.kind() {
@@ -139,7 +152,7 @@ pub(crate) fn check_acyclic(container: &Value, value: &Value) -> Result<(), Erro
     }
 }
 
-/// The pairs of any map, in its order; none for what is no map.
+/// Returns the key-value pairs of a map in its order. Returns an empty list if `map` is not a map.
 pub fn pairs(map: &Value) -> Vec<(Value, Value)> {
     if let Some(map) = map.downcast_object_ref::<Map>() {
         let entries = map.entries.read();
@@ -147,13 +160,15 @@ pub fn pairs(map: &Value) -> Vec<(Value, Value)> {
     }
 
     let keys = map.try_iter().ok().filter(|_| map.kind() == ValueKind::Map).into_iter().flatten();
-    keys.map(|key| (map.get_item(&key).unwrap_or_default(), key))
-        .map(|(value, key)| (key, value))
-        .collect()
+    keys.map(|key| {
+        let value = map.get_item(&key).unwrap_or_default();
+        (key, value)
+    })
+    .collect()
 }
 
-/// The same value, with every fixed list and map in it replaced by one that can change. Those that
-/// can stay themselves.
+/// Returns `value` with minijinja's immutable lists and maps replaced by mutable ones, recursively.
+/// Lists and maps that are already mutable are shared, not copied.
 pub fn changeable(value: &Value) -> Value {
     let Some(object) = value.as_object() else { return value.clone() };
     if object.is::<Map>() || object.is::<List>() || value.is_tuple() || value.is_kwargs() {
@@ -161,7 +176,7 @@ pub fn changeable(value: &Value) -> Value {
     }
 
     match object.repr() {
-        // These look like maps, and a copy would lose what they do.
+        // These objects look like maps, but a copy would lose their behaviour.
         _ if ["::Macro", "::Module", "::Namespace", "::Loop", "::Salt"]
             .iter()
             .any(|name| object.type_name().ends_with(name)) =>
@@ -172,7 +187,7 @@ pub fn changeable(value: &Value) -> Value {
             pairs(value).into_iter().map(|(key, value)| (key, changeable(&value))).collect(),
             false,
         ),
-        // What `+` makes of two lists is an iterator in minijinja, and a list in Python.
+        // The sum of two lists is an iterable in minijinja, but a list in Python.
         ObjectRepr::Seq | ObjectRepr::Iterable => List::value(
             value.try_iter().into_iter().flatten().map(|item| changeable(&item)).collect(),
         ),
@@ -180,10 +195,10 @@ pub fn changeable(value: &Value) -> Value {
     }
 }
 
-/// A copy that shares no list and no map with the original.
+/// Returns a copy of `value` that shares no list or map with the original.
 pub fn deep_copy(value: &Value) -> Value {
     if let Some(map) = value.downcast_object_ref::<Map>() {
-        // A clone hashes no key again.
+        // Cloning the entries and replacing their values avoids hashing the keys again.
         let mut entries = map.entries();
         entries.values_mut().for_each(|value| *value = deep_copy(value));
         return Map::value(entries, map.ordered);
@@ -214,8 +229,10 @@ impl Object for Map {
         self.get(key)
     }
 
-    /// `map.items` is a method taken as a value, unless there is such a key. `'items' in map` does
-    /// not come here.
+    /// Looks up the attribute `map.key`. If the map has no such key, the name of a method such as
+    /// `items` gives that method as a callable value.
+    ///
+    /// The test `'items' in map` does not use this function, so it finds only real keys.
     fn get_value_by_str(self: &Arc<Self>, key: &str) -> Option<Value> {
         self.get(&key.into()).or_else(|| {
             let name = *MAP_METHODS.iter().find(|name| **name == key)?;
@@ -231,6 +248,7 @@ impl Object for Map {
         Some(self.change(|own| own.len()))
     }
 
+    /// Implements the methods of Python's `dict`.
     fn call_method(
         self: &Arc<Self>,
         _: &mut State<'_, '_>,
@@ -238,14 +256,14 @@ impl Object for Map {
         args: &[Value],
     ) -> Result<Value, Error> {
         let this = Value::from_dyn_object(self.clone());
-        let nothing = Value::from(());
+        let none = Value::from(());
         match name {
             "get" => {
                 let (key, default): (Value, Option<Value>) = from_args(args)?;
                 Ok(self
                     .get(&key)
                     .or_else(|| default.map(|value| changeable(&value)))
-                    .unwrap_or(nothing))
+                    .unwrap_or(none))
             }
             "items" => Ok(List::view(
                 "dict_items",
@@ -255,14 +273,14 @@ impl Object for Map {
             "values" => Ok(List::view("dict_values", self.entries().into_values())),
             "copy" => Ok(Self::value(self.entries(), self.ordered)),
             "update" => {
-                let new = entries_of(args)?;
-                new.values().try_for_each(|value| check_acyclic(&this, value))?;
-                self.change(|own| own.extend(new));
-                Ok(nothing)
+                let new_entries = entries_of(args)?;
+                new_entries.values().try_for_each(|value| check_acyclic(&this, value))?;
+                self.change(|entries| entries.extend(new_entries));
+                Ok(none)
             }
             "pop" => {
                 let (key, mut default): (Value, Rest<Value>) = from_args(args)?;
-                self.change(|own| own.shift_remove(&key))
+                self.change(|entries| entries.shift_remove(&key))
                     .or(default.pop())
                     .ok_or_else(|| error(format!("KeyError: {key:?}")))
             }
@@ -274,23 +292,24 @@ impl Object for Map {
             }
             "setdefault" => {
                 let (key, default): (Value, Option<Value>) = from_args(args)?;
-                let default = default.map_or(nothing, |value| changeable(&value));
+                let default = default.map_or(none, |value| changeable(&value));
                 check_acyclic(&this, &default)?;
-                Ok(self.change(|own| own.entry(key).or_insert(default).clone()))
+                Ok(self.change(|entries| entries.entry(key).or_insert(default).clone()))
             }
             "clear" => {
                 self.change(IndexMap::clear);
-                Ok(nothing)
+                Ok(none)
             }
             _ => Err(ErrorKind::UnknownMethod.into()),
         }
     }
 }
 
+/// The names of the methods of Python's `dict` that templates can call.
 const MAP_METHODS: [&str; 10] =
     ["get", "items", "keys", "values", "copy", "update", "pop", "popitem", "setdefault", "clear"];
 
-/// A method of a map, taken as a value.
+/// A method bound to a map, such as `map.items` without the call.
 #[derive(Debug)]
 struct Method {
     map: Arc<Map>,
@@ -307,7 +326,8 @@ impl Object for Method {
     }
 }
 
-/// Python counts from the end for a negative place, and takes what is beyond an end as that end.
+/// Converts a Python list index to a position from 0 to `length`. A negative index counts from the
+/// end, and an index beyond either end is clamped.
 fn place(index: i64, length: usize) -> usize {
     let length = length as i64;
     (if index < 0 { index + length } else { index }).clamp(0, length) as usize
@@ -330,6 +350,10 @@ impl Object for List {
         other.downcast_ref::<List>().map(|other| self.items().cmp(&other.items()))
     }
 
+    /// Implements the methods of Python's `list`.
+    ///
+    /// A method that adds items first checks that the list would not contain itself, and makes
+    /// the items mutable. The lock is never held while items are compared.
     fn call_method(
         self: &Arc<Self>,
         _: &mut State<'_, '_>,
@@ -337,52 +361,52 @@ impl Object for List {
         args: &[Value],
     ) -> Result<Value, Error> {
         let this = Value::from_dyn_object(self.clone());
-        let nothing = Value::from(());
+        let none = Value::from(());
         match name {
             "append" => {
                 let (item,): (Value,) = from_args(args)?;
                 check_acyclic(&this, &item)?;
                 let item = changeable(&item);
-                self.change(|own| own.push(item));
-                Ok(nothing)
+                self.change(|current| current.push(item));
+                Ok(none)
             }
             "extend" => {
                 let (more,): (Value,) = from_args(args)?;
                 let more: Vec<Value> = iterate(&more)?.iter().map(changeable).collect();
                 more.iter().try_for_each(|item| check_acyclic(&this, item))?;
-                self.change(|own| own.extend(more));
-                Ok(nothing)
+                self.change(|current| current.extend(more));
+                Ok(none)
             }
             "insert" => {
                 let (index, item): (i64, Value) = from_args(args)?;
                 check_acyclic(&this, &item)?;
                 let item = changeable(&item);
-                self.change(|own| own.insert(place(index, own.len()), item));
-                Ok(nothing)
+                self.change(|current| current.insert(place(index, current.len()), item));
+                Ok(none)
             }
             "pop" => {
                 let (index,): (Option<i64>,) = from_args(args)?;
-                let taken = self.change(|own| {
-                    let at = place(index.unwrap_or(-1), own.len());
-                    (at < own.len()).then(|| own.remove(at))
+                let popped = self.change(|current| {
+                    let position = place(index.unwrap_or(-1), current.len());
+                    (position < current.len()).then(|| current.remove(position))
                 });
-                taken.ok_or_else(|| error("pop from an empty list, or beyond its end"))
+                popped.ok_or_else(|| error("pop from an empty list, or beyond its end"))
             }
             "remove" => {
                 let (item,): (Value,) = from_args(args)?;
-                let at = self.items().iter().position(|own| *own == item);
-                let at = at.ok_or_else(|| error("list.remove(x): x not in list"))?;
-                self.change(|own| own.remove(at));
-                Ok(nothing)
+                let position = self.items().iter().position(|current| *current == item);
+                let position = position.ok_or_else(|| error("list.remove(x): x not in list"))?;
+                self.change(|current| current.remove(position));
+                Ok(none)
             }
             "index" => {
                 let (item,): (Value,) = from_args(args)?;
-                let at = self.items().iter().position(|own| *own == item);
-                at.map(Value::from).ok_or_else(|| error(format!("{item:?} is not in list")))
+                let position = self.items().iter().position(|current| *current == item);
+                position.map(Value::from).ok_or_else(|| error(format!("{item:?} is not in list")))
             }
             "count" => {
                 let (item,): (Value,) = from_args(args)?;
-                Ok(self.items().iter().filter(|own| **own == item).count().into())
+                Ok(self.items().iter().filter(|current| **current == item).count().into())
             }
             "sort" => {
                 let (options,): (Kwargs,) = from_args(args)?;
@@ -390,24 +414,25 @@ impl Object for List {
                 options.assert_all_used()?;
                 let mut items = self.items();
                 sort(&mut items, |item| item.clone(), reverse)?;
-                self.change(|own| *own = items);
-                Ok(nothing)
+                self.change(|current| *current = items);
+                Ok(none)
             }
             "reverse" => {
-                self.change(|own| own.reverse());
-                Ok(nothing)
+                self.change(|current| current.reverse());
+                Ok(none)
             }
             "copy" => Ok(Self::value(self.items())),
             "clear" => {
                 self.change(Vec::clear);
-                Ok(nothing)
+                Ok(none)
             }
             _ => Err(ErrorKind::UnknownMethod.into()),
         }
     }
 }
 
-/// The items of anything that Python iterates over. Nothing, numbers and undefined are errors.
+/// Returns the items that Python yields when it iterates over `value`. Fails for none, booleans,
+/// numbers and undefined values.
 pub(crate) fn iterate(value: &Value) -> Result<Vec<Value>, Error> {
     match value.kind() {
         ValueKind::String => {
@@ -420,25 +445,27 @@ pub(crate) fn iterate(value: &Value) -> Result<Vec<Value>, Error> {
     }
 }
 
-/// Sorts as Python does: equal items stay in their order, and things that cannot be compared are an
-/// error.
+/// Sorts `items` by `key` as Python does, keeping equal items in their order. Fails if two keys
+/// cannot be compared.
 pub(crate) fn sort(
     items: &mut [Value],
     key: impl Fn(&Value) -> Value,
     reverse: bool,
 ) -> Result<(), Error> {
-    let mut wrong = None;
+    let mut compare_error = None;
     items.sort_by(|a, b| {
         let (a, b) = if reverse { (key(b), key(a)) } else { (key(a), key(b)) };
         compare(&a, &b).unwrap_or_else(|error| {
-            wrong = Some(error);
-            // Sorting panics unless the order is total.
+            compare_error = Some(error);
+            // `sort_by` may panic unless the order is total, so fall back to minijinja's order.
             a.cmp(&b)
         })
     });
-    wrong.map_or(Ok(()), Err)
+    compare_error.map_or(Ok(()), Err)
 }
 
+/// Compares two values as Python's `<` does. Fails unless both are numbers, both strings, both
+/// tuples or both lists.
 fn compare(a: &Value, b: &Value) -> Result<Ordering, Error> {
     let class = |value: &Value| match value.kind() {
         ValueKind::Bool | ValueKind::Number => 0,

@@ -1,8 +1,9 @@
-//! YAML to data, as Salt reads it.
+//! Parses YAML into data, as Salt does.
 //!
-//! Salt uses PyYAML, which is YAML 1.1, and changes three things: dates stay text, a leading zero
-//! does not mean octal (so a mode of `0644` is the number 644), and the same key twice is an error.
-//! No crate builds data by these rules, therefore this module does, from the events of a parser.
+//! Salt uses PyYAML, which implements YAML 1.1, and changes three rules. Dates stay strings. A
+//! leading zero does not mean octal, so a mode of `0644` is the number 644. A duplicate key is an
+//! error. No existing crate follows these rules, so this module builds the data itself from the
+//! events of a parser.
 
 use super::values::{List, Map, iterate, pairs, tuple};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -12,53 +13,68 @@ use minijinja::value::{Value, ValueKind};
 use std::borrow::Cow;
 use std::collections::HashMap;
 
+/// The prefix of YAML's standard tags, which `!!` abbreviates.
 const TAG: &str = "tag:yaml.org,2002:";
 
-/// How deep lists and maps may nest; everything that walks data recurses.
+/// The maximum nesting depth of lists and maps. The code that walks data is recursive, so deeper
+/// data could overflow the stack.
 const DEPTH_MAX: usize = 100;
 
-/// Bytes to which aliases may expand a document. On a master, a grain that a template prints is
-/// YAML that a minion wrote.
+/// The maximum size in bytes to which aliases may expand a document.
+///
+/// The limit protects masters, where a grain that a pillar template prints is YAML written by a
+/// minion.
 const WEIGHT_MAX: usize = 32 << 20;
 
-/// What a node weighs beyond its text, in bytes.
+/// The estimated size in bytes of one YAML node, not counting its text.
 const NODE_BYTES: usize = 64;
 
-/// The line of each key of the first two levels, by its path.
+/// The line numbers of the keys of a YAML document, by the path of keys that leads to each. Usually
+/// only the first two levels are recorded.
 pub(crate) type KeyLines = HashMap<Vec<String>, usize>;
 
-/// Why a text is no YAML.
+/// An error in parsing a YAML text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("YAML: {message}, in line {line} of the text")]
 pub struct YamlError {
-    /// From 1.
+    /// The line of the error, counted from 1.
     pub line: usize,
-    /// What is wrong there.
+    /// The description of the error.
     pub message: String,
 }
 
-/// The data of a text that holds one document. Nothing at all is `none`.
+/// Parses a YAML text that holds one document. An empty text gives `none`.
 ///
-/// Maps that the filter `yaml` must not sort are `ordered`: all that come from pillar and SLS
-/// files.
+/// Set `ordered` for pillar and SLS files, so that the `yaml` filter does not sort the keys of
+/// their maps.
+///
+/// Fails if the text is not valid YAML, holds several documents, repeats a key, or exceeds the
+/// limits on nesting and alias expansion.
 pub fn load(text: &str, ordered: bool) -> Result<Value, YamlError> {
     load_with_lines(text, ordered).map(|(data, _)| data)
 }
 
+/// Parses a YAML document like [`load`], and also returns the line numbers of the keys of its first
+/// two levels.
 pub(crate) fn load_with_lines(text: &str, ordered: bool) -> Result<(Value, KeyLines), YamlError> {
     read(text, ordered, false, 2)
 }
 
-/// The lines of the keys at every level.
+/// Returns the line numbers of the keys at every level of a YAML document. The result is empty if
+/// the text does not parse.
 pub(crate) fn all_lines(text: &str) -> KeyLines {
     read(text, false, false, DEPTH_MAX).map(|(_, lines)| lines).unwrap_or_default()
 }
 
-/// As Salt's serializer reads it, for which a leading zero does mean octal.
+/// Parses YAML as Salt's `yaml` serializer does. Unlike in SLS files, a leading zero means octal.
 pub(crate) fn deserialize(text: &str) -> Result<Value, YamlError> {
     read(text, false, true, 0).map(|(data, _)| data)
 }
 
+/// Parses one YAML document, and returns its data and the line numbers of the keys in its first
+/// `levels` levels.
+///
+/// `ordered` marks the maps as ordered, and `octal` makes a leading zero mean octal.
 fn read(
     text: &str,
     ordered: bool,
@@ -81,6 +97,7 @@ fn read(
         weight: 0,
     };
 
+    // Read the stream, which may hold at most one document.
     let mut document = None;
     loop {
         match loader.event()? {
@@ -88,37 +105,43 @@ fn read(
             (Event::StreamEnd, _) => {
                 return Ok((document.unwrap_or(Value::from(())), loader.lines));
             }
-            (_, place) if document.is_some() => {
-                return Err(at(place, "expected a single document"));
+            (_, span) if document.is_some() => {
+                return Err(at(span, "expected a single document"));
             }
             event => document = Some(loader.node(event)?),
         }
     }
 }
 
-fn at(place: Span, message: impl std::fmt::Display) -> YamlError {
-    YamlError { line: place.start.line(), message: message.to_string() }
+/// Creates an error at the first line of `span`.
+fn at(span: Span, message: impl std::fmt::Display) -> YamlError {
+    YamlError { line: span.start.line(), message: message.to_string() }
 }
 
+/// A builder that turns the events of the YAML parser into data.
 struct Loader<'a> {
     parser: Parser<'a, StrInput<'a>>,
-    /// Each with its weight.
+    /// The value of each anchor and its expanded size in bytes, by the parser's anchor id.
     anchors: HashMap<usize, (Value, usize)>,
-    /// Where the text ends, if it does so without a line break. The parser adds one to a block of
-    /// text that reaches that point.
+    /// The length of the text in characters if it lacks a final line break, and `usize::MAX`
+    /// otherwise. The parser adds a line break to a block scalar that reaches this position, which
+    /// has to be removed again.
     unfinished_at: usize,
+    /// Whether maps are marked as ordered, so that the `yaml` filter does not sort them.
     ordered: bool,
+    /// Whether a leading zero means octal.
     octal: bool,
-    /// The keys and positions above the node that is being read.
+    /// The map keys and list indices that lead to the node being read.
     path: Vec<Value>,
     lines: KeyLines,
-    /// How many levels of keys have their lines noted.
+    /// The number of levels of keys whose line numbers are recorded.
     levels: usize,
-    /// About how many bytes the data so far takes once its aliases are copies.
+    /// The approximate size in bytes of the data read so far, counting each alias as a copy.
     weight: usize,
 }
 
 impl<'a> Loader<'a> {
+    /// Returns the parser's next event that is not a comment.
     fn event(&mut self) -> Result<(Event<'a>, Span), YamlError> {
         loop {
             let event = self
@@ -135,19 +158,20 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// The node under `key`, which stands at `place`.
+    /// Reads the node that begins with `event`, as the child under the map key or list index `key`.
+    /// Records the line of `span` for that key, and fails if the data nests too deeply.
     fn below(
         &mut self,
         key: Value,
-        place: Span,
+        span: Span,
         event: (Event<'a>, Span),
     ) -> Result<Value, YamlError> {
         self.path.push(key);
         if self.path.len() > DEPTH_MAX {
-            return Err(at(place, format_args!("lists and maps nest deeper than {DEPTH_MAX}")));
+            return Err(at(span, format_args!("lists and maps nest deeper than {DEPTH_MAX}")));
         }
         if self.path.len() <= self.levels {
-            self.lines.insert(self.path.iter().map(super::text).collect(), place.start.line());
+            self.lines.insert(self.path.iter().map(super::text).collect(), span.start.line());
         }
 
         let value = self.node(event);
@@ -155,20 +179,22 @@ impl<'a> Loader<'a> {
         value
     }
 
-    fn node(&mut self, (event, place): (Event<'a>, Span)) -> Result<Value, YamlError> {
-        let before = self.weight;
+    /// Reads the scalar, list, map or alias that begins with `event`.
+    fn node(&mut self, (event, span): (Event<'a>, Span)) -> Result<Value, YamlError> {
+        // Track the expanded size, so that nested aliases cannot exhaust the memory.
+        let size_before = self.weight;
         self.weight +=
             NODE_BYTES + if let Event::Scalar(text, ..) = &event { text.len() } else { 0 };
 
         let (value, anchor) = match event {
             Event::Alias(anchor) => {
-                let (value, weight) =
-                    self.anchors.get(&anchor).ok_or_else(|| at(place, "found undefined alias"))?;
-                self.weight += weight;
+                let (value, anchored_size) =
+                    self.anchors.get(&anchor).ok_or_else(|| at(span, "found undefined alias"))?;
+                self.weight += anchored_size;
 
                 if self.weight > WEIGHT_MAX {
                     return Err(at(
-                        place,
+                        span,
                         format_args!("aliases expand to more than {WEIGHT_MAX} bytes"),
                     ));
                 }
@@ -176,24 +202,26 @@ impl<'a> Loader<'a> {
             }
             Event::Scalar(text, ScalarStyle::Plain, ..) if text.contains('\u{85}') => {
                 return Err(at(
-                    place,
+                    span,
                     "U+0085 breaks the line in YAML 1.1: write it as \\N in double quotes",
                 ));
             }
-            // With a sign it is read as octal.
+            // `integer` reads a leading zero as octal only after a sign, so add a sign.
             Event::Scalar(text, ScalarStyle::Plain, anchor, None)
                 if self.octal && text.starts_with('0') =>
             {
                 (integer(&format!("+{text}")).unwrap_or_else(|| resolve(&text)), anchor)
             }
             Event::Scalar(text, style, anchor, tag) => {
+                // Remove the line break that the parser adds to a block scalar at the end of an
+                // unterminated text.
                 let block = matches!(style, ScalarStyle::Literal | ScalarStyle::Folded);
                 let text = match text.strip_suffix('\n') {
-                    Some(shorter) if block && place.end.index() >= self.unfinished_at => shorter,
+                    Some(shorter) if block && span.end.index() >= self.unfinished_at => shorter,
                     _ => &*text,
                 };
                 let value = scalar(text, style == ScalarStyle::Plain, name_of(tag).as_deref());
-                (value.map_err(|message| at(place, message))?, anchor)
+                (value.map_err(|message| at(span, message))?, anchor)
             }
             Event::SequenceStart(_, anchor, tag) => {
                 let mut items = Vec::new();
@@ -204,86 +232,92 @@ impl<'a> Loader<'a> {
                     }
                 }
 
-                (
-                    sequence(items, name_of(tag).as_deref())
-                        .map_err(|message| at(place, message))?,
-                    anchor,
-                )
+                let list = sequence(items, name_of(tag).as_deref())
+                    .map_err(|message| at(span, message))?;
+                (list, anchor)
             }
-            // A set would have to be a value of its own; as a map it would print something else.
+            // There is no value type for sets, and a map would print differently from Python's set.
             Event::MappingStart(_, _, Some(tag)) if tag.suffix() == "set" => {
-                return Err(at(place, "sets are not built in"));
+                return Err(at(span, "sets are not built in"));
             }
-            Event::MappingStart(_, anchor, _) => (self.mapping(place)?, anchor),
-            event => return Err(at(place, format_args!("unexpected {event:?}"))),
+            Event::MappingStart(_, anchor, _) => (self.mapping(span)?, anchor),
+            event => return Err(at(span, format_args!("unexpected {event:?}"))),
         };
 
+        // Remember an anchored node for later aliases. The id 0 means that the node has no anchor.
         if anchor > 0 {
-            self.anchors.insert(anchor, (value.clone(), self.weight - before));
+            self.anchors.insert(anchor, (value.clone(), self.weight - size_before));
         }
 
         Ok(value)
     }
 
-    fn mapping(&mut self, place: Span) -> Result<Value, YamlError> {
-        let mut own = IndexMap::new();
+    /// Reads the entries of the map that starts at `span`, and applies its merge keys (`<<`). Fails
+    /// if a key is repeated or is not a scalar.
+    fn mapping(&mut self, span: Span) -> Result<Value, YamlError> {
+        let mut own_entries = IndexMap::new();
         let mut merged = Vec::new();
         loop {
-            let (event, key_place) = self.event()?;
-            let (key, merge) = match event {
+            let (event, key_span) = self.event()?;
+            let (key, is_merge_key) = match event {
                 Event::MappingEnd => break,
-                // In YAML 1.1 both have tags of their own; Salt takes the second for text, but only
-                // as a key.
+                // YAML 1.1 gives `<<` and `=` tags of their own. Salt reads `=` as a string, but
+                // only when it is a key.
                 Event::Scalar(text, ScalarStyle::Plain, _, None)
                     if ["<<", "="].contains(&&*text) =>
                 {
                     (Value::from(&*text), &*text == "<<")
                 }
-                // Before it is read: keys within keys would nest without a bound.
-                Event::MappingStart(..) => return Err(at(key_place, "found unacceptable key")),
-                event => (self.node((event, key_place))?, false),
+                // Reject a map as a key before reading it, because keys within keys would escape
+                // the depth limit.
+                Event::MappingStart(..) => return Err(at(key_span, "found unacceptable key")),
+                event => (self.node((event, key_span))?, false),
             };
 
             if matches!(key.kind(), ValueKind::Map | ValueKind::Seq) && !key.is_tuple() {
-                return Err(at(key_place, "found unacceptable key"));
+                return Err(at(key_span, "found unacceptable key"));
             }
 
             let event = self.event()?;
-            let value = self.below(key.clone(), key_place, event)?;
-            if merge {
+            let value = self.below(key.clone(), key_span, event)?;
+            if is_merge_key {
                 merged.extend(
                     merge_list(value).ok_or_else(|| {
-                        at(key_place, "expected a map, or a list of maps, to merge")
+                        at(key_span, "expected a map, or a list of maps, to merge")
                     })?,
                 );
-            } else if own.insert(key.clone(), value).is_some() {
-                return Err(at(key_place, format_args!("found conflicting ID '{key}'")));
+            } else if own_entries.insert(key.clone(), value).is_some() {
+                return Err(at(key_span, format_args!("found conflicting ID '{key}'")));
             }
         }
 
         if merged.is_empty() {
-            return Ok(Map::value(own, self.ordered));
+            return Ok(Map::value(own_entries, self.ordered));
         }
 
-        // Merged keys come first. Own ones win, but two merged maps must not share a key.
-        let mut all = IndexMap::new();
-        for (key, value) in merged.iter().flat_map(pairs).filter(|(key, _)| !own.contains_key(key))
+        // Merged keys come first in the result. The map's own keys override merged keys, but two
+        // merged maps must not share a key.
+        let mut entries = IndexMap::new();
+        for (key, value) in
+            merged.iter().flat_map(pairs).filter(|(key, _)| !own_entries.contains_key(key))
         {
-            if all.insert(key.clone(), value).is_some() {
-                return Err(at(place, format_args!("found conflicting ID '{key}'")));
+            if entries.insert(key.clone(), value).is_some() {
+                return Err(at(span, format_args!("found conflicting ID '{key}'")));
             }
         }
 
-        all.extend(own);
-        Ok(Map::value(all, self.ordered))
+        entries.extend(own_entries);
+        Ok(Map::value(entries, self.ordered))
     }
 }
 
+/// Returns the full name of a YAML tag, if there is a tag.
 fn name_of(tag: Option<Cow<Tag>>) -> Option<String> {
     tag.map(|tag| format!("{}{}", tag.handle(), tag.suffix()))
 }
 
-/// The maps that `<<` names. PyYAML takes a list of them from its end.
+/// Returns the maps that the value of a merge key `<<` lists, last first as PyYAML takes them.
+/// Returns `None` if the value is neither a map nor a list of maps.
 fn merge_list(value: Value) -> Option<Vec<Value>> {
     match value.kind() {
         ValueKind::Map => Some(vec![value]),
@@ -295,6 +329,8 @@ fn merge_list(value: Value) -> Option<Vec<Value>> {
     }
 }
 
+/// Builds the value of a YAML sequence. With the tag `!!omap` or `!!pairs`, each item becomes a
+/// key-value tuple. Fails for tags other than these and `!!seq`.
 fn sequence(items: Vec<Value>, tag: Option<&str>) -> Result<Value, String> {
     match tag.map(|tag| tag.strip_prefix(TAG).unwrap_or(tag)) {
         None | Some("seq") => Ok(List::value(items)),
@@ -313,6 +349,10 @@ fn sequence(items: Vec<Value>, tag: Option<&str>) -> Result<Value, String> {
     }
 }
 
+/// Builds the value of a YAML scalar from its tag. Without a tag, the type of an unquoted (`plain`)
+/// scalar is inferred, and any other scalar is a string.
+///
+/// Fails if the tag is unknown or the text is not valid for it.
 fn scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, String> {
     let unknown = |tag: &str| Err(format!("could not determine a constructor for the tag '{tag}'"));
     let Some(tag) = tag.filter(|tag| *tag != "!") else {
@@ -324,21 +364,22 @@ fn scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, String> {
         };
     };
 
-    let wrong = || format!("'{text}' does not fit the tag '{tag}'");
+    let mismatch = || format!("'{text}' does not fit the tag '{tag}'");
     match tag.strip_prefix(TAG) {
         Some("str" | "timestamp" | "python/unicode") => Ok(Value::from(text)),
-        Some("int") => integer(text).ok_or_else(wrong),
+        Some("int") => integer(text).ok_or_else(mismatch),
         Some("float") => {
-            float(text).or_else(|| text.parse().ok()).map(Value::from).ok_or_else(wrong)
+            float(text).or_else(|| text.parse().ok()).map(Value::from).ok_or_else(mismatch)
         }
-        Some("bool") => boolean(text).map(Value::from).ok_or_else(wrong),
+        Some("bool") => boolean(text).map(Value::from).ok_or_else(mismatch),
         Some("null") => Ok(Value::from(())),
-        Some("binary") => decode(text).map(Value::from_bytes).ok_or_else(wrong),
+        Some("binary") => decode(text).map(Value::from_bytes).ok_or_else(mismatch),
         _ => unknown(tag),
     }
 }
 
-/// Plain text by YAML 1.1's rules (<https://yaml.org/type/>), as far as Salt follows them.
+/// Converts an unquoted scalar to null, a boolean, a number or a string. The rules are those of
+/// YAML 1.1 (<https://yaml.org/type/>), as far as Salt follows them.
 pub(crate) fn resolve(text: &str) -> Value {
     if matches!(text, "" | "~" | "null" | "Null" | "NULL") {
         return Value::from(());
@@ -352,7 +393,7 @@ pub(crate) fn resolve(text: &str) -> Value {
     integer(text).or_else(|| float(text).map(Value::from)).unwrap_or_else(|| Value::from(text))
 }
 
-/// `y` and `n` are text: PyYAML left them out.
+/// Parses a YAML 1.1 boolean. As in PyYAML, `y` and `n` are not booleans.
 fn boolean(text: &str) -> Option<bool> {
     match text {
         "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => Some(true),
@@ -361,6 +402,7 @@ fn boolean(text: &str) -> Option<bool> {
     }
 }
 
+/// Splits a leading sign from `text`, and returns 1 or -1 with the remaining text.
 fn sign(text: &str) -> (i128, &str) {
     match text.as_bytes().first() {
         Some(b'-') => (-1, &text[1..]),
@@ -369,22 +411,25 @@ fn sign(text: &str) -> (i128, &str) {
     }
 }
 
+/// Parses a YAML 1.1 integer in decimal, hexadecimal, binary, octal or base 60. Returns `None` if
+/// `text` is not an integer.
 fn integer(text: &str) -> Option<Value> {
     let (sign, digits) = sign(text);
     let signed = digits.len() < text.len();
 
     let number = |digits: &str, radix: u32| {
-        let clean = digits.replace('_', "");
-        (!digits.starts_with(['+', '-']))
-            .then(|| i128::from_str_radix(&clean, radix).ok())
-            .flatten()
+        // `from_str_radix` would accept a second sign.
+        if digits.starts_with(['+', '-']) {
+            return None;
+        }
+        i128::from_str_radix(&digits.replace('_', ""), radix).ok()
     };
 
     let value = match digits.as_bytes() {
         [b'0', b'x', rest @ ..] if !rest.is_empty() => number(&digits[2..], 16)?,
         [b'0', b'b', rest @ ..] if !rest.is_empty() => number(&digits[2..], 2)?,
-        // What YAML 1.1 calls octal. Salt drops the zeros and reads the rest as a decimal, but only
-        // where there is no sign.
+        // A leading zero means octal in YAML 1.1. Salt drops the zeros and reads the rest as
+        // decimal, unless the number has a sign.
         [b'0', _, ..] if digits.bytes().all(|c| matches!(c, b'0'..=b'7' | b'_')) => {
             let rest = digits.trim_start_matches(['0', '_']);
             if rest.is_empty() { 0 } else { number(rest, if signed { 8 } else { 10 })? }
@@ -399,7 +444,8 @@ fn integer(text: &str) -> Option<Value> {
     Some(i64::try_from(value).map_or_else(|_| Value::from(value), Value::from))
 }
 
-/// `1:30` is 90: after the first part, numbers below sixty.
+/// Parses a YAML 1.1 integer in base 60, such as `1:30` for 90. Every part after the first must be
+/// below 60.
 fn sixties(text: &str) -> Option<i128> {
     let (first, rest) = text.split_once(':')?;
     let first: i128 = first.replace('_', "").parse().ok()?;
@@ -410,7 +456,8 @@ fn sixties(text: &str) -> Option<i128> {
     })
 }
 
-/// A float needs a dot, and its exponent a sign.
+/// Parses a YAML 1.1 float, which must contain a dot and have a sign in its exponent. Returns
+/// `None` if `text` is not such a float.
 fn float(text: &str) -> Option<f64> {
     let (sign, number) = sign(text);
     let sign = sign as f64;
@@ -420,40 +467,42 @@ fn float(text: &str) -> Option<f64> {
         _ => {}
     }
 
-    let (whole, rest) = number.split_once('.')?;
+    // Split the number into its integer part, fraction and exponent, and validate the last two.
+    let (integer_part, rest) = number.split_once('.')?;
     let (fraction, exponent) =
         rest.split_once(['e', 'E']).map_or((rest, None), |(a, b)| (a, Some(b)));
-    let digits = |text: &str| text.bytes().all(|c| c.is_ascii_digit() || c == b'_');
-    let exponent_fits =
-        exponent.is_none_or(|e| e.len() > 1 && e.starts_with(['+', '-']) && digits(&e[1..]));
-    if !digits(fraction) || !exponent_fits {
+    let is_digits = |text: &str| text.bytes().all(|c| c.is_ascii_digit() || c == b'_');
+    let exponent_is_valid =
+        exponent.is_none_or(|e| e.len() > 1 && e.starts_with(['+', '-']) && is_digits(&e[1..]));
+    if !is_digits(fraction) || !exponent_is_valid {
         return None;
     }
 
+    // A base-60 float such as `1:30.5` cannot have an exponent.
     let fraction_value: f64 = format!("0.{}0", fraction.replace('_', "")).parse().ok()?;
-    if whole.contains(':') {
-        return exponent
-            .is_none()
-            .then(|| sixties(whole))
-            .flatten()
-            .map(|total| sign * (total as f64 + fraction_value));
+    if integer_part.contains(':') {
+        if exponent.is_some() {
+            return None;
+        }
+        return sixties(integer_part).map(|total| sign * (total as f64 + fraction_value));
     }
 
-    // Without a digit before the dot there must be one after it, and no sign.
-    let bare = whole.is_empty()
+    // A number that starts with the dot must have a digit after the dot, and no sign.
+    let has_invalid_start = integer_part.is_empty()
         && (number.len() < text.len() || !fraction.starts_with(|c: char| c.is_ascii_digit()));
-    if bare || !digits(whole) || whole.starts_with('_') {
+    if has_invalid_start || !is_digits(integer_part) || integer_part.starts_with('_') {
         return None;
     }
 
-    format!("0{whole}.{fraction}0e{}", exponent.unwrap_or("+0"))
+    format!("0{integer_part}.{fraction}0e{}", exponent.unwrap_or("+0"))
         .replace('_', "")
         .parse::<f64>()
         .ok()
         .map(|value| sign * value)
 }
 
-/// Base64, in one line or several.
+/// Decodes Base64, ignoring whitespace and line breaks. Returns `None` if `text` is not valid
+/// Base64.
 pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(text.split_whitespace().collect::<String>()).ok()
 }

@@ -1,77 +1,92 @@
-//! The arguments of a filter, function or method, each by position or by name as in Python.
+//! The arguments of a filter, function or method. As in Python, each may be passed by position or
+//! by keyword.
 
 use crate::data::{Value, error, pairs, text};
 use minijinja::Error;
 use std::cell::RefCell;
 
-/// The position of an argument that is given by name only.
+/// The position to pass for a keyword-only argument. No positional argument has this index.
 pub(super) const NAMED: usize = usize::MAX;
 
+/// The positional and keyword arguments of one call from a template.
 pub(super) struct Arguments {
     pub by_place: Vec<Value>,
     pub by_name: Vec<(String, Value)>,
+    /// The names of the keyword arguments that have not been read yet.
     unread: RefCell<Vec<String>>,
 }
 
 impl Arguments {
-    pub(super) fn new(by_place: Vec<Value>, by_name: Vec<(String, Value)>) -> Self {
+    pub(super) fn new(positional: Vec<Value>, keywords: Vec<(String, Value)>) -> Self {
         Self {
-            unread: RefCell::new(by_name.iter().map(|(name, _)| name.clone()).collect()),
-            by_place,
-            by_name,
+            unread: RefCell::new(keywords.iter().map(|(name, _)| name.clone()).collect()),
+            by_place: positional,
+            by_name: keywords,
         }
     }
 
-    /// From minijinja's form, in which the last value may hold the named ones.
+    /// Converts minijinja's argument list, whose last value may be a map of keyword arguments.
     pub(super) fn of(values: &[Value]) -> Self {
-        let mut by_place = values.to_vec();
-        let by_name = by_place.pop_if(|last| last.is_kwargs()).unwrap_or_default();
+        let mut positional = values.to_vec();
+        let keywords = positional.pop_if(|last| last.is_kwargs()).unwrap_or_default();
         Self::new(
-            by_place,
-            pairs(&by_name).into_iter().map(|(name, value)| (text(&name), value)).collect(),
+            positional,
+            pairs(&keywords).into_iter().map(|(name, value)| (text(&name), value)).collect(),
         )
     }
 
-    pub(super) fn get(&self, place: usize, name: &str) -> Option<Value> {
+    /// Returns the argument that was passed at `position` or by the keyword `name`, and marks the
+    /// keyword as read.
+    pub(super) fn get(&self, position: usize, name: &str) -> Option<Value> {
         self.unread.borrow_mut().retain(|unread| unread != name);
-        let named = || self.by_name.iter().find(|(own, _)| own == name).map(|(_, value)| value);
-        self.by_place.get(place).or_else(named).cloned()
+        let named =
+            || self.by_name.iter().find(|(keyword, _)| keyword == name).map(|(_, value)| value);
+        self.by_place.get(position).or_else(named).cloned()
     }
 
-    /// An argument that counts only if it is not empty, as most of Salt's do.
-    pub(super) fn given(&self, place: usize, name: &str) -> Option<Value> {
-        self.get(place, name).filter(Value::is_true)
+    /// Returns the argument only if it is truthy. Most of Salt's functions treat an empty argument
+    /// as absent.
+    pub(super) fn given(&self, position: usize, name: &str) -> Option<Value> {
+        self.get(position, name).filter(Value::is_true)
     }
 
-    pub(super) fn needed(&self, place: usize, name: &str) -> Result<Value, Error> {
-        let value = self.get(place, name).filter(|value| !value.is_undefined());
+    /// Returns the argument, and fails if it is missing or undefined.
+    pub(super) fn needed(&self, position: usize, name: &str) -> Result<Value, Error> {
+        let value = self.get(position, name).filter(|value| !value.is_undefined());
         value.ok_or_else(|| error(format!("the argument '{name}' is missing or undefined")))
     }
 
-    pub(super) fn text(&self, place: usize, name: &str) -> Result<String, Error> {
-        self.needed(place, name).map(|value| text(&value))
+    /// Returns the argument as a string, and fails if it is missing or undefined.
+    pub(super) fn text(&self, position: usize, name: &str) -> Result<String, Error> {
+        self.needed(position, name).map(|value| text(&value))
     }
 
-    pub(super) fn text_or(&self, place: usize, name: &str, default: &str) -> String {
-        self.get(place, name)
+    /// Returns the argument as a string, or `default` if it is missing or none.
+    pub(super) fn text_or(&self, position: usize, name: &str, default: &str) -> String {
+        self.get(position, name)
             .filter(|value| !value.is_none())
             .map_or_else(|| default.into(), |value| text(&value))
     }
 
-    pub(super) fn flag(&self, place: usize, name: &str, default: bool) -> bool {
-        self.get(place, name).map_or(default, |value| value.is_true())
+    /// Returns whether the argument is truthy, or `default` if it is missing.
+    pub(super) fn flag(&self, position: usize, name: &str, default: bool) -> bool {
+        self.get(position, name).map_or(default, |value| value.is_true())
     }
 
-    pub(super) fn number(&self, place: usize, name: &str, default: usize) -> usize {
-        self.get(place, name).and_then(|value| value.as_usize()).unwrap_or(default)
+    /// Returns the argument as a number, or `default` if it is missing or not a non-negative
+    /// integer.
+    pub(super) fn number(&self, position: usize, name: &str, default: usize) -> usize {
+        self.get(position, name).and_then(|value| value.as_usize()).unwrap_or(default)
     }
 
-    pub(super) fn delimiter(&self, place: usize) -> String {
-        self.text_or(place, "delimiter", ":")
+    /// Returns the argument `delimiter`, which separates the parts of a nested key. The default is
+    /// `:`.
+    pub(super) fn delimiter(&self, position: usize) -> String {
+        self.text_or(position, "delimiter", ":")
     }
 
-    /// Refuses named arguments that were not read: ignoring one would give another result than
-    /// Salt's.
+    /// Fails if a keyword argument has not been read. Ignoring an unsupported argument would give a
+    /// different result than Salt's.
     pub(super) fn end(&self) -> Result<(), Error> {
         self.unread
             .borrow()

@@ -1,4 +1,5 @@
-//! A rendered SLS, with the way back from its data to the lines that the author wrote.
+//! A rendered SLS file, with a mapping from its data back to the source lines that the author
+//! wrote.
 
 use super::environment::file_of;
 use crate::data::yaml::{self, KeyLines};
@@ -7,76 +8,83 @@ use crate::error::{Error, Place};
 use minijinja::{OutputSpan, OutputSpanKind};
 use std::ops::Range;
 
-/// The data of one SLS.
+/// The data of one rendered SLS file, which can locate each of its keys in the source.
 pub struct Document {
-    /// Its path in the tree.
+    /// The file's path in the tree.
     pub path: String,
-    /// What it rendered to; an empty map for nothing.
+    /// The data that the file rendered to. An empty file gives an empty map.
     pub data: Value,
     rendered: Rendered,
+    /// The line numbers, in the rendered text, of the keys of the first two levels.
     keys: KeyLines,
 }
 
-/// The output of a template.
+/// The text that a template produced, with the origin of each part of it.
 pub(super) struct Rendered {
     path: String,
     pub text: String,
+    /// The parts of the text in order, each with the template and the line that produced it.
     spans: Vec<OutputSpan>,
-    /// For each line, the offset of its first byte that is no indentation.
+    /// For each line of the text, the offset of its first byte after the indentation.
     lines: Vec<usize>,
 }
 
 impl Document {
-    /// Data that came as an argument, and has no file.
+    /// Creates a document from data that was passed as an argument and has no source file.
     pub fn of(data: Value) -> Self {
         Rendered::new("", String::new(), Vec::new()).with(data, KeyLines::new())
     }
 
-    /// Data that a foreign renderer made of `source`. An ID stands at the first line that spells it
-    /// out.
+    /// Creates a document from data that a renderer of the host produced from `source`.
+    ///
+    /// Such a renderer gives no line numbers, so each state ID is located at the first source line
+    /// that contains it as a key or in quotes.
     pub(super) fn foreign(path: &str, source: &str, data: Value) -> Self {
-        let line = |id: &str| {
+        let line_of = |id: &str| {
             let spellings = [format!("'{id}'"), format!("\"{id}\""), format!("{id}:")];
             source.lines().position(|line| spellings.iter().any(|spelling| line.contains(spelling)))
         };
         let keys = pairs(&data)
             .into_iter()
-            .filter_map(|(id, _)| Some((vec![id.to_string()], line(id.as_str()?)? + 1)));
+            .filter_map(|(id, _)| Some((vec![id.to_string()], line_of(id.as_str()?)? + 1)));
         Rendered::new(path, String::new(), Vec::new()).with(data, keys.collect())
     }
 
-    /// Where a key of the first or second level stands. The output of a macro stands where the
-    /// macro is called.
+    /// Returns the source location of a key of the first or second level, given as a path of
+    /// `keys`. Text that a macro printed is located at the macro's call.
     pub fn place(&self, keys: &[&str]) -> Place {
         self.place_among(&self.keys, keys)
     }
 
-    /// The same for a key of any level. It reads the text again.
+    /// Returns the source location of a key at any depth. This parses the rendered text again.
     pub(crate) fn deep_place(&self, keys: &[&str]) -> Place {
         self.place_among(&yaml::all_lines(&self.rendered.text), keys)
     }
 
+    /// Returns the source location of the longest prefix of `keys` that `lines` contains, or else
+    /// of the first rendered line.
     fn place_among(&self, lines: &KeyLines, keys: &[&str]) -> Place {
         let line = |keys: &[&str]| {
             lines.get(&keys.iter().map(|key| (*key).to_owned()).collect::<Vec<_>>())
         };
-        self.rendered.place(
-            (1..=keys.len()).rev().find_map(|depth| line(&keys[..depth])).copied().unwrap_or(1),
-        )
+        let rendered_line = (1..=keys.len()).rev().find_map(|depth| line(&keys[..depth]));
+        self.rendered.place(rendered_line.copied().unwrap_or(1))
     }
 
-    /// Its text, and the parts of it that expressions printed, in order.
+    /// Returns the rendered text, and the byte ranges in it that template expressions printed, in
+    /// order.
     pub(super) fn printed(&self) -> (&str, impl Iterator<Item = Range<usize>>) {
         let printed = self.rendered.spans.iter().filter(|span| span.kind() != OutputSpanKind::Raw);
         (&self.rendered.text, printed.map(|span| span.output_range()))
     }
 
-    /// Returns the source of the byte at `offset` of its text.
+    /// Returns the source location of the line that contains the byte at `offset` of the rendered
+    /// text.
     pub(super) fn place_of_byte(&self, offset: usize) -> Place {
         self.rendered.place(1 + self.rendered.text[..offset].matches('\n').count())
     }
 
-    /// The entries of a document that has to be a map.
+    /// Returns the document's top-level entries. Fails if the document is neither a map nor empty.
     pub(crate) fn entries(&self) -> Result<Vec<(Value, Value)>, Error> {
         if self.data.kind() != ValueKind::Map && self.data.is_true() {
             return Err(self.place(&[]).refuse("the SLS does not render to a dictionary"));
@@ -84,7 +92,8 @@ impl Document {
         Ok(pairs(&self.data))
     }
 
-    /// The items of a key that has to be a list if it is there.
+    /// Returns the items of the top-level list `key`, or an empty list if the key is absent. Fails
+    /// if the value is not a list.
     pub(crate) fn list(&self, key: &str) -> Result<Vec<Value>, Error> {
         match get(&self.data, key) {
             None => Ok(Vec::new()),
@@ -105,6 +114,8 @@ impl Rendered {
         Self { path: path.into(), lines: starts.collect(), text, spans }
     }
 
+    /// Parses the text as YAML. An error is reported at the source line that produced the invalid
+    /// text.
     pub(super) fn into_yaml(self) -> Result<Document, Error> {
         let loaded = yaml::load_with_lines(&self.text, true);
         let (data, keys) = loaded
@@ -112,22 +123,26 @@ impl Rendered {
         Ok(self.with(data, keys))
     }
 
+    /// Parses the text as JSON. Blank text gives an empty map.
     pub(super) fn into_json(self) -> Result<Document, Error> {
         let json =
             serde_json::from_str(if self.text.trim().is_empty() { "{}" } else { &self.text });
         let json =
             json.map_err(|error| self.place(error.line()).refuse(format!("JSON: {error}")))?;
+
+        // JSON is also YAML, so the YAML parser can supply the line numbers of the keys.
         let keys =
             yaml::load_with_lines(&self.text, false).map(|(_, keys)| keys).unwrap_or_default();
         Ok(self.with(from_json(&json, false), keys))
     }
 
+    /// Combines the text with its parsed `data` into a document. Null data becomes an empty map.
     fn with(self, data: Value, keys: KeyLines) -> Document {
         let data = if data.is_none() { map_of::<&str>([]) } else { data };
         Document { path: self.path.clone(), data, rendered: self, keys }
     }
 
-    /// The source of a line of the output.
+    /// Returns the source location that produced a line of the rendered text. `line` counts from 1.
     fn place(&self, line: usize) -> Place {
         let offset =
             self.lines.get(line.saturating_sub(1)).or(self.lines.last()).copied().unwrap_or(0);
@@ -136,6 +151,8 @@ impl Rendered {
             return Place { file: self.path.clone(), line };
         };
 
+        // Literal template text advances through the source line by line. The output of an
+        // expression all belongs to that expression's line.
         let verbatim = if span.kind() == OutputSpanKind::Raw {
             &self.text[span.output_range().start..offset]
         } else {

@@ -1,17 +1,20 @@
-//! Encrypted data in SLS: the renderer `gpg`, and files that sops wrote.
+//! Decrypts data in SLS files, for the `gpg` renderer and for files that sops encrypted.
 //!
-//! **Invariants.** What cannot be decrypted is an error: ciphertext never passes for the value.
-//! Only messages that stand in the tree are decrypted.
+//! **Invariants.** A value that cannot be decrypted is an error, so ciphertext is never used as the
+//! value. Only messages that are written in the tree are decrypted.
 
 use super::document::Rendered;
 use super::{Document, Renderer, provenance};
 use crate::data::{List, Map, Value, ValueKind, fits, items, load, pairs, text};
 use crate::error::{Error, Place};
 
+/// The first line of an ASCII-armoured PGP message.
 pub(crate) const PGP_BEGIN: &str = "-----BEGIN PGP MESSAGE-----";
+/// The last line of an ASCII-armoured PGP message.
 pub(super) const PGP_END: &str = "-----END PGP MESSAGE-----";
 
-/// What the entry `sops` of a file may hold without naming a server.
+/// The keys, as globs, that a file's `sops` metadata may contain without making sops contact a
+/// server.
 const SOPS_LOCAL: [&str; 9] = [
     "age",
     "pgp",
@@ -24,36 +27,48 @@ const SOPS_LOCAL: [&str; 9] = [
     "unencrypted_*",
 ];
 
-/// Holds the keys of a tree.
+/// A holder of the private keys that decrypt the data in a tree.
 pub trait Decrypt {
-    /// The plain text of one armoured message.
+    /// Decrypts one ASCII-armoured PGP message.
+    ///
+    /// Fails with a description if the message cannot be decrypted.
     fn gpg(&self, message: &str) -> Result<Vec<u8>, String>;
-    /// The plain YAML of a file.
+    /// Decrypts the content of a sops file, and returns its plain YAML.
+    ///
+    /// Fails with a description if the file cannot be decrypted.
     fn sops(&self, file: &str) -> Result<Vec<u8>, String>;
 }
 
-/// sops encrypts comments too, so a first line cannot name it.
+/// Returns whether sops has encrypted `source`. The check uses sops's metadata, because sops also
+/// encrypts comments and so a `#!` line cannot mark the file.
 pub(super) fn is_sops(source: &str) -> bool {
     source.contains("\nsops:\n") && source.contains("mac: ENC[")
 }
 
-/// Refuses a file of sops with other keys than those of age and pgp: sops would call the servers
-/// that its author names.
+/// Checks that a sops file uses only age and PGP keys. With other kinds of keys, sops would contact
+/// servers that the file's author chose.
+///
+/// Fails if the file uses another kind of key, contains a Unicode line break, or is not valid YAML.
 pub fn check_sops_keys(file: &str) -> Result<(), Error> {
-    // The parser of sops ends a comment at these, and would see keys that ours does not.
+    // The YAML parser in sops ends a comment at these characters, so it could see keys that this
+    // parser does not.
     if file.contains(['\u{85}', '\u{2028}', '\u{2029}']) {
         return Err(Error::other(
             "sops: the file has a line break of Unicode: write it as an escape",
         ));
     }
 
+    // Check every entry that sops might read as its metadata: `sops` in any letter case, or a
+    // binary key.
     let entries = pairs(&load(file, false).map_err(Error::other)?);
-    let mut own = entries.iter().filter(|(key, _)| {
+    let mut metadata = entries.iter().filter(|(key, _)| {
         text(key).eq_ignore_ascii_case("sops") || key.kind() == ValueKind::Bytes
     });
-    own.try_for_each(|(_, keys)| check_key_group(keys)).map_err(Error::other)
+    metadata.try_for_each(|(_, keys)| check_key_group(keys)).map_err(Error::other)
 }
 
+/// Fails if the sops metadata `group`, or a key group nested in it, has a non-empty entry that
+/// could make sops contact a server.
 fn check_key_group(group: &Value) -> Result<(), String> {
     for (name, keys) in pairs(group).iter().filter(|(_, keys)| keys.is_true()) {
         let name = text(name);
@@ -70,73 +85,84 @@ fn check_key_group(group: &Value) -> Result<(), String> {
 }
 
 impl Renderer {
-    /// A file of sops. It is no template: its checksum covers the values as they were written.
+    /// Decrypts and parses a sops file. The file is not rendered as a template, because its
+    /// checksum covers the values exactly as they were written.
     pub(super) fn sops_document(&self, path: &str, source: &str) -> Result<Document, Error> {
-        let place = Place { file: path.into(), line: 1 };
-        let keys = self.0.host.decrypter();
-        let keys =
-            keys.ok_or_else(|| place.refuse("sops is decrypted only in the pillar of masters"))?;
-        let plain = keys.sops(source).map_err(|cause| place.refuse(cause))?;
+        let location = Place { file: path.into(), line: 1 };
+        let decrypter = self.0.host.decrypter();
+        let decrypter = decrypter
+            .ok_or_else(|| location.refuse("sops is decrypted only in the pillar of masters"))?;
+        let plain = decrypter.sops(source).map_err(|cause| location.refuse(cause))?;
         Rendered::new(path, String::from_utf8_lossy(&plain).into_owned(), Vec::new()).into_yaml()
     }
 }
 
-/// Replaces the messages in the values of a document that came through `pipe`.
+/// Decrypts the PGP messages in the values of `document`, which the renderers in `pipe` produced.
+///
+/// Fails if a message cannot be decrypted or does not come from a file of the tree.
 pub(super) fn gpg(
     mut document: Document,
-    keys: &dyn Decrypt,
+    decrypter: &dyn Decrypt,
     pipe: &str,
 ) -> Result<Document, Error> {
+    // Without a template step, every message comes from the file itself and needs no tag to prove
+    // that.
     let is_literal = matches!(pipe.trim(), "yaml" | "json");
-    let open = |body: &str| -> Result<Vec<u8>, String> {
+    let decrypt_body = |body: &str| -> Result<Vec<u8>, String> {
         let body = provenance::verified(body).or(is_literal.then_some(body)).ok_or(
             "gpg: this message does not come from a file of the pillar: write it here, \
              or import its file",
         )?;
-        keys.gpg(&[PGP_BEGIN, &body.replace("\\n", "\n"), PGP_END].concat())
+        decrypter.gpg(&[PGP_BEGIN, &body.replace("\\n", "\n"), PGP_END].concat())
     };
 
-    document.data = decrypt(&document, &document.data, &[], &open)?;
+    document.data = decrypt(&document, &document.data, &[], &decrypt_body)?;
     Ok(document)
 }
 
-/// Gives the plain text for the body of a message.
+/// A function that decrypts the body of a PGP message, which is the text between its BEGIN and END
+/// lines.
 type Open<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
 
+/// Returns `value` with all PGP messages in its strings decrypted, recursively. `path` lists the
+/// keys that lead to `value` in `document`, which locates errors.
 fn decrypt(
     document: &Document,
     value: &Value,
     path: &[&str],
-    open: Open<'_>,
+    decrypt_body: Open<'_>,
 ) -> Result<Value, Error> {
-    let below = |key: &str, value: &Value| decrypt(document, value, &[path, &[key]].concat(), open);
+    let decrypt_child =
+        |key: &str, value: &Value| decrypt(document, value, &[path, &[key]].concat(), decrypt_body);
     Ok(match (value.kind(), value.as_str()) {
         (ValueKind::Map, _) => {
             let entries = pairs(value)
                 .into_iter()
-                .map(|(key, value)| Ok((key.clone(), below(&text(&key), &value)?)));
+                .map(|(key, value)| Ok((key.clone(), decrypt_child(&text(&key), &value)?)));
             Map::value(entries.collect::<Result<_, Error>>()?, true)
         }
         (ValueKind::Seq, _) => {
             let items = items(value)
                 .into_iter()
                 .enumerate()
-                .map(|(number, item)| below(&number.to_string(), &item));
+                .map(|(index, item)| decrypt_child(&index.to_string(), &item));
             List::value(items.collect::<Result<_, _>>()?)
         }
         (_, Some(text)) if text.contains(PGP_BEGIN) => {
-            messages(text, open).map_err(|cause| document.deep_place(path).refuse(cause))?
+            messages(text, decrypt_body).map_err(|cause| document.deep_place(path).refuse(cause))?
         }
         _ => value.clone(),
     })
 }
 
-fn messages(mut text: &str, open: Open<'_>) -> Result<Value, String> {
+/// Replaces each PGP message in `text` with its plaintext, and strips trailing line breaks. Returns
+/// a string, or bytes if the result is not UTF-8.
+fn messages(mut text: &str, decrypt_body: Open<'_>) -> Result<Value, String> {
     let mut plain = Vec::new();
     while let Some((before, rest)) = text.split_once(PGP_BEGIN) {
         let (body, after) = rest.split_once(PGP_END).ok_or("gpg: a message has no end")?;
         plain.extend(before.bytes());
-        plain.extend(open(body)?);
+        plain.extend(decrypt_body(body)?);
         text = after;
     }
 

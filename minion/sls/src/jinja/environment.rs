@@ -1,5 +1,5 @@
-//! minijinja, set up as Salt sets up Jinja: strict about undefined names, with templates loaded
-//! from the tree.
+//! Configures minijinja as Salt configures Jinja: undefined variables are errors, and templates are
+//! loaded from the tree. Also converts minijinja's errors.
 
 use super::globals::{self, NAMES};
 use super::rewrite::{ISOLATED_MARK, rewrite};
@@ -12,18 +12,19 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, UndefinedBehavior};
 use std::sync::Arc;
 
-/// Steps of one template with all that it imports: seconds of work, where real ones take
-/// milliseconds.
+/// The maximum number of instructions that one template may run, including its imports. This allows
+/// seconds of work, whereas real templates take milliseconds.
 const FUEL: u64 = 200_000_000;
 
-/// Options of Jinja that would change the output. Words that Jinja does not know are ignored, as
-/// Salt does.
+/// The Jinja options, as globs, that would change the output but are not supported. Options that
+/// Jinja itself does not have are ignored, as in Salt.
 const UNSUPPORTED: [&str; 5] =
     ["*_string", "*_prefix", "newline_sequence", "keep_trailing_newline", "autoescape"];
 
-/// What tells one Jinja environment from another.
+/// The settings of a minijinja environment. Templates with equal settings share one environment.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct Settings {
+    /// The Salt environment from which imported templates are loaded.
     environment: String,
     trim_blocks: bool,
     lstrip_blocks: bool,
@@ -31,27 +32,31 @@ pub(super) struct Settings {
 }
 
 impl Settings {
+    /// Reads the settings from `jinja_options`, a map such as Salt's `jinja_env`. Fails if the map
+    /// contains an unsupported option.
     pub(super) fn new(
         environment: &str,
-        syntax: &Value,
+        jinja_options: &Value,
         allow_undefined: bool,
     ) -> Result<Self, String> {
-        let known = ["trim_blocks", "lstrip_blocks"];
-        if let Some((name, _)) = pairs(syntax)
+        let supported = ["trim_blocks", "lstrip_blocks"];
+        if let Some((name, _)) = pairs(jinja_options)
             .iter()
             .find(|(name, _)| UNSUPPORTED.iter().any(|pattern| fits(pattern, &text(name))))
         {
             return Err(format!(
                 "Jinja's option '{name}' is not built in; there are {}",
-                known.join(" and ")
+                supported.join(" and ")
             ));
         }
 
         let [trim_blocks, lstrip_blocks] =
-            known.map(|name| get(syntax, name).is_some_and(|value| value.is_true()));
+            supported.map(|name| get(jinja_options, name).is_some_and(|value| value.is_true()));
         Ok(Self { environment: environment.into(), trim_blocks, lstrip_blocks, allow_undefined })
     }
 
+    /// Builds a minijinja environment with these settings and with Salt's filters and globals. It
+    /// loads templates from `tree`.
     pub(super) fn build(&self, tree: Arc<dyn Tree>) -> Environment<'static> {
         let mut jinja = Environment::new();
         let mut syntax = SyntaxConfig::builder();
@@ -63,13 +68,15 @@ impl Settings {
             UndefinedBehavior::Strict
         });
 
-        // For the names of undefined variables. `from_jinja` leaves out the values that this
-        // collects too.
+        // Debug mode puts the names of undefined variables into errors. It also collects variable
+        // values, which `from_jinja` leaves out.
         jinja.set_debug(true);
         jinja.set_fuel(Some(FUEL));
         jinja.set_auto_escape_callback(|_| AutoEscape::None);
         jinja.set_formatter(|out, _, value| Ok(out.write_str(&printed(value))?));
 
+        // Resolve relative imports, and report each import to the host. Unlike the loader, this
+        // callback also runs for cached templates.
         let environment = self.environment.clone();
         jinja.set_path_join_callback(move |name, parent| {
             let name = join(parent, name);
@@ -79,6 +86,8 @@ impl Settings {
             name.into()
         });
 
+        // Load imported templates from the tree. A name with the isolation mark is an import
+        // without context, which needs a prelude.
         let environment = self.environment.clone();
         jinja.set_loader(move |name| {
             let path = file_of(name);
@@ -101,33 +110,37 @@ impl Settings {
     }
 }
 
-/// The file of a template's name.
+/// Returns the file path for a template name, by removing the mark that an import without context
+/// adds to the name.
 pub(super) fn file_of(name: &str) -> String {
     name.trim_end_matches(ISOLATED_MARK).into()
 }
 
-/// The variables that tell a template where it stands.
+/// Returns the variables `tplfile`, `tpldir` and `tpldot`, which give the template at `path` its
+/// own location.
 pub(super) fn own_place(path: &str) -> [(&'static str, String); 3] {
     let dir = path.rsplit_once('/').map(|(dir, _)| dir);
     let dots = dir.unwrap_or_default().replace('/', ".");
     [("tplfile", path.into()), ("tpldir", dir.unwrap_or(".").into()), ("tpldot", dots)]
 }
 
-/// What goes before a template that is imported without context. minijinja always shows it the
-/// importer's variables, so each name that it reads is set back to what the outermost template was
-/// given.
+/// Returns the Jinja statements to put before a template that is imported without context.
+///
+/// minijinja always lets an imported template see the importer's variables. These statements reset
+/// each variable that the template reads to the value that the outermost template was given, and
+/// then set the template's location variables.
 fn isolation(path: &str, template: &str) -> String {
     let parser = Environment::empty();
-    let read = parser
+    let used_names = parser
         .template_from_str(template)
         .map(|parsed| parsed.undeclared_variables(false))
         .unwrap_or_default();
-    let reserved = |name: &&String| {
+    let is_reserved = |name: &&String| {
         name.starts_with("__") || ["loop", "self", "super", "caller"].contains(&name.as_str())
     };
-    let reset = read
+    let reset = used_names
         .iter()
-        .filter(|name| !reserved(name))
+        .filter(|name| !is_reserved(name))
         .map(|name| format!("{{% set {name} = {NAMES}.{name} %}}"));
 
     reset
@@ -138,6 +151,8 @@ fn isolation(path: &str, template: &str) -> String {
         .collect()
 }
 
+/// Resolves the name of a template that the template `parent` imports. A name that starts with `./`
+/// or `../` is relative to the parent's directory, and any other name to the root of the tree.
 fn join(parent: &str, name: &str) -> String {
     if !name.starts_with("./") && !name.starts_with("../") {
         return name.strip_prefix("salt://").unwrap_or(name).into();
@@ -146,16 +161,18 @@ fn join(parent: &str, name: &str) -> String {
     let mut parts: Vec<&str> = parent.split('/').collect();
     parts.pop();
     for part in name.split('/').filter(|part| *part != ".") {
-        if part != ".." || parts.pop_if(|last| *last != "..").is_none() {
+        // A `..` that would leave the tree stays in the path.
+        let went_up = part == ".." && parts.pop_if(|last| *last != "..").is_some();
+        if !went_up {
             parts.push(part);
         }
     }
     parts.join("/")
 }
 
-/// Converts an error of minijinja into an error without a place.
+/// Converts a minijinja error into an error without a location.
 ///
-/// The message leaves out the values of variables, because passwords are among them.
+/// The message leaves out the values of variables, because they may be passwords.
 pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
     if error.kind() == minijinja::ErrorKind::OutOfFuel {
         return Error::other(format!(
@@ -164,7 +181,8 @@ pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
     }
     let Some(detail) = error.detail() else { return Error::other(error.kind()) };
 
-    // The author wrote neither the lookups nor the marks of `isolation`, so hide them.
+    // Hide the lookups and name marks that implement imports without context, because the
+    // template's author did not write them.
     if let Some((name, _)) =
         detail.split_once(&format!("`{NAMES}.")).and_then(|(_, rest)| rest.split_once('`'))
     {
@@ -179,8 +197,8 @@ pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
 
     // Our functions and filters attach their error as the source: see `Error::into_jinja`.
     let source = std::error::Error::source(error);
-    if let Some(own) = source.and_then(|source| source.downcast_ref::<Error>()) {
-        return Error { message, ..own.clone() };
+    if let Some(attached) = source.and_then(|source| source.downcast_ref::<Error>()) {
+        return Error { message, ..attached.clone() };
     }
 
     // minijinja reports an undefined variable under several kinds, which it also uses for errors
@@ -190,26 +208,28 @@ pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
     Error::new(kind, message)
 }
 
-/// The innermost cause of an error in the template `path`, with the imports that led to it.
+/// Converts a minijinja error from rendering the template `path`. The result has the message and
+/// location of the innermost cause, and lists the imports that led there.
 pub(super) fn located(error: &minijinja::Error, path: &str) -> Error {
     let chain = std::iter::successors(Some(error), |error| {
         std::error::Error::source(*error)?.downcast_ref()
     });
     let chain: Vec<&minijinja::Error> = chain.collect();
-    let place = |error: &&minijinja::Error| {
+    let location = |error: &&minijinja::Error| {
         Some(Place { file: file_of(error.name()?), line: error.line()? })
     };
-    let mut places: Vec<Place> = chain.iter().rev().filter_map(place).collect();
-    places.dedup();
+    let mut locations: Vec<Place> = chain.iter().rev().filter_map(location).collect();
+    locations.dedup();
 
     let mut cause = from_jinja(chain.last().unwrap_or(&error));
 
-    // A macro's error has no trace of its caller.
-    if places.last().is_some_and(|outermost| outermost.file != path) {
+    // An error in a macro does not record the macro's caller, so name the file that was being
+    // rendered.
+    if locations.last().is_some_and(|outermost| outermost.file != path) {
         cause.message += &format!(" (while rendering {path})");
     }
 
-    let mut places = places.into_iter();
-    let place = places.next().unwrap_or(Place { file: path.into(), line: 1 });
-    Error { place, via: places.collect(), ..cause }
+    let mut locations = locations.into_iter();
+    let location = locations.next().unwrap_or(Place { file: path.into(), line: 1 });
+    Error { place: location, via: locations.collect(), ..cause }
 }

@@ -1,4 +1,5 @@
-//! Renderers and filters of Salt that are not built in. The host runs them if it has the bridge.
+//! Support for Salt's renderers and filters that are not built in. The host runs them in stock Salt
+//! if the bridge is enabled.
 
 use super::arguments::Arguments;
 use super::{Document, Renderer, current_host, secrets};
@@ -8,7 +9,8 @@ use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
 use saltern_wire::function::Invocation;
 
-/// Salt's filters that are not built in. A host knows `x` as the execution function `__filter__.x`.
+/// The names of Salt's Jinja filters that are not built in. A host offers the filter `x` as the
+/// execution function `__filter__.x`.
 pub const FOREIGN_FILTERS: [&str; 31] = [
     "check_whitelist_blacklist",
     "combinations",
@@ -43,25 +45,32 @@ pub const FOREIGN_FILTERS: [&str; 31] = [
     "xml",
 ];
 
-/// An SLS for renderers that are not built in.
+/// An SLS file to render, in the form in which it is passed to the host when its renderers are not
+/// built in.
 #[derive(Debug, Clone, Copy)]
 pub struct Foreign<'a> {
-    /// Its environment.
+    /// The environment that contains the file.
     pub environment: &'a str,
-    /// Its name with dots.
+    /// The dotted name of the SLS.
     pub sls: &'a str,
-    /// Its path in the tree.
+    /// The file's path in the tree.
     pub path: &'a str,
-    /// Its text, whose first line names the renderers.
+    /// The file's text. When it is passed to the host, its first line names the renderers.
     pub source: &'a str,
-    /// A map of further variables, or undefined.
+    /// A map of extra template variables, or undefined.
     pub names: &'a Value,
 }
 
 impl Renderer {
-    /// Renders through `pipe`; the source of `sls` lacks the text of its first line. Jinja at the
-    /// head of a pipe is ours, so that its imports come from this tree.
+    /// Has the host render `sls` with the pipeline of renderers `pipe`. The caller has removed the
+    /// text of the source's `#!` line.
+    ///
+    /// If the pipeline starts with Jinja, this renderer runs that step itself, so that imports come
+    /// from this tree.
+    ///
+    /// Fails if the host has no such renderers, or if rendering fails.
     pub(super) fn foreign(&self, pipe: &str, sls: Foreign<'_>) -> Result<Document, Error> {
+        // Begin the text with a `#!` line that names the renderers that the host has to run.
         let source = match pipe.split_once('|').filter(|(first, _)| first.trim() == "jinja") {
             Some((_, rest)) => {
                 format!(
@@ -72,27 +81,28 @@ impl Renderer {
             None => format!("#!{pipe}\n{}", sls.source.strip_prefix('\n').unwrap_or(sls.source)),
         };
 
-        let place = Place { file: sls.path.into(), line: 1 };
+        let location = Place { file: sls.path.into(), line: 1 };
         let data = self.0.host.render(&self.0.minion, &Foreign { source: &source, ..sls });
         let Some(data) = data else {
-            return Err(
-                Error::not_built_in(Feature::Renderer, format!("the renderer '{pipe}'")).at(&place)
-            );
+            return Err(Error::not_built_in(Feature::Renderer, format!("the renderer '{pipe}'"))
+                .at(&location));
         };
 
         Ok(Document::foreign(
             sls.path,
             sls.source,
-            from_json(&data.map_err(|cause| place.refuse(cause))?, true),
+            from_json(&data.map_err(|cause| location.refuse(cause))?, true),
         ))
     }
 
-    /// Whether the host says that a state module may react to `watch`.
+    /// Returns whether, according to the host, a state module may react to `watch`.
     pub(crate) fn reacts(&self, module: &str) -> bool {
         self.0.host.reacts(module)
     }
 }
 
+/// Registers each of [`FOREIGN_FILTERS`] as a filter that calls the host. Such a filter fails if
+/// the host does not offer it.
 pub(super) fn add_filters(environment: &mut Environment<'_>) {
     for name in FOREIGN_FILTERS {
         environment.add_filter(name, move |mut values: Rest<Value>, named: Kwargs| {
@@ -103,6 +113,8 @@ pub(super) fn add_filters(environment: &mut Environment<'_>) {
                     .into_jinja());
             }
 
+            // Call the host with the arguments as JSON, and track any secrets that went into the
+            // result.
             values.push(named.into());
             let given = Arguments::of(&values);
             let arguments = given.by_place.iter().map(to_json).collect();

@@ -1,8 +1,8 @@
-//! The execution functions that need nothing but the tree and the minion's grains, pillar and
+//! The built-in execution functions, which need only the tree and the minion's grains, pillar and
 //! options.
 //!
-//! They work on the template's own values, not on copies: what a template changes in the result of
-//! `pillar.get`, later ones see.
+//! These functions work on the template's own values, not on copies. If a template changes the
+//! result of `pillar.get`, later templates see the change.
 
 use super::Renderer;
 use super::arguments::{Arguments, NAMED};
@@ -17,18 +17,23 @@ use saltern_wire::function::Invocation;
 
 type Result<T = Value> = std::result::Result<T, minijinja::Error>;
 
-/// Where a function is called, and under which name.
+/// The context of a call to a built-in execution function: the renderer, the Salt environment and
+/// the function's name.
 pub(super) struct Scope<'a> {
     pub renderer: &'a Renderer,
     pub environment: &'a str,
+    /// The full name by which the function was called, such as `pillar.get`.
     pub function: &'a str,
 }
 
+/// The implementation of a built-in execution function.
 type Function = fn(&Scope<'_>, &Arguments) -> Result;
 
-/// The table of functions.
+/// Returns the implementation of the execution function `name`, such as `pillar.get`, or `None` if
+/// it is not built in.
 pub(super) fn named(name: &str) -> Option<Function> {
     Some(match name.split_once('.')? {
+        // Reading the pillar, the grains and the configuration.
         ("pillar", "get" | "fetch") => pillar_get,
         ("pillar", "keys") => pillar_keys,
         ("pillar", "obfuscate") => |scope, _| Ok(obfuscate(scope.data())),
@@ -54,6 +59,7 @@ pub(super) fn named(name: &str) -> Option<Function> {
         ("pillar" | "grains", "filter_by") => filter_by,
         ("config", "get") => config_get,
         ("config", "option") => config_option,
+        // Merging, rendering and serializing data.
         ("defaults", "merge") => defaults_merge,
         ("defaults", "update") => defaults_update,
         ("defaults", "deepcopy") => |_, arguments| Ok(deep_copy(&arguments.needed(0, "source")?)),
@@ -68,10 +74,11 @@ pub(super) fn named(name: &str) -> Option<Function> {
         ("slsutil", "serialize") => serialize,
         ("slsutil", "deserialize") => deserialize,
         ("slsutil", "boolstr") => |_, arguments| {
-            let (place, word) =
+            let (position, word) =
                 if arguments.flag(0, "value", false) { (1, "true") } else { (2, "false") };
-            Ok(arguments.text_or(place, word, word).into())
+            Ok(arguments.text_or(position, word, word).into())
         },
+        // Reading the files of the tree.
         ("slsutil", "file_exists" | "dir_exists" | "path_exists") => path_exists,
         ("cp", "list_master" | "list_master_dirs" | "list_states") => list_tree,
         ("cp", "get_file_str") => |scope, arguments| {
@@ -80,11 +87,13 @@ pub(super) fn named(name: &str) -> Option<Function> {
                 .map_or(false.into(), |bytes| String::from_utf8_lossy(&bytes).into_owned().into()))
         },
         ("cp", "hash_file") => hash_file,
+        // Matching targets and addresses.
         ("match", "glob" | "pcre" | "list" | "ipcidr" | "compound") => matches,
         ("match", "grain" | "grain_pcre" | "pillar" | "pillar_pcre") => matches,
         ("match", "filter_by") => match_filter_by,
         ("network", "ip_in_subnet") => ip_in_subnet,
         ("network", "calc_net") => calc_net,
+        // Digests, randomness, the time and logging.
         ("hashutil", "digest" | "md5_digest" | "sha256_digest" | "sha512_digest") => hash_text,
         ("random", "get_str") => |scope, arguments| random_text(&*scope.renderer.0.host, arguments),
         ("status", "time") => |scope, arguments| {
@@ -105,12 +114,13 @@ pub(super) fn named(name: &str) -> Option<Function> {
 }
 
 impl Scope<'_> {
-    /// The function without its module.
+    /// Returns the function's name without its module, such as `get` for `pillar.get`.
     fn verb(&self) -> &str {
         self.function.rsplit('.').next().unwrap_or_default()
     }
 
-    /// The grains for a function of that module, else the pillar.
+    /// Returns the data that the function reads: the grains for a `grains.*` function, and
+    /// otherwise the pillar.
     fn data(&self) -> &Value {
         if self.function.starts_with("grains.") {
             &self.renderer.0.minion.grains
@@ -119,11 +129,20 @@ impl Scope<'_> {
         }
     }
 
-    fn find(&self, arguments: &Arguments, delimiter_place: usize) -> Result<Option<Value>> {
-        Ok(find(self.data(), &arguments.needed(0, "key")?, &arguments.delimiter(delimiter_place)))
+    /// Looks up the argument `key` in the grains or the pillar. `delimiter_position` is the
+    /// position of the call's `delimiter` argument.
+    ///
+    /// Returns `None` if the key does not exist, and fails if the argument is missing.
+    fn find(&self, arguments: &Arguments, delimiter_position: usize) -> Result<Option<Value>> {
+        Ok(find(
+            self.data(),
+            &arguments.needed(0, "key")?,
+            &arguments.delimiter(delimiter_position),
+        ))
     }
 
-    /// What `config.*` looks through, the strongest first.
+    /// Returns the maps that the `config.*` functions search, highest precedence first: options,
+    /// grains and pillar. An argument such as `omit_grains` leaves a map out.
     fn layers<'a>(&'a self, arguments: &'a Arguments) -> impl Iterator<Item = &'a Value> {
         let minion = &self.renderer.0.minion;
         let layers = [
@@ -137,7 +156,8 @@ impl Scope<'_> {
             .map(|(_, layer)| layer)
     }
 
-    /// The file that the argument `path` names, in the tree or on the host.
+    /// Reads the file that the argument `path` names. A `salt://` URL is read from the tree, and
+    /// any other path from the host. Returns `None` if the tree has no such file.
     fn read(&self, arguments: &Arguments) -> Result<Option<Vec<u8>>> {
         let url = arguments.text(0, "path")?;
         let environment = arguments.text_or(1, "saltenv", self.environment);
@@ -149,14 +169,8 @@ impl Scope<'_> {
                 ..Invocation::default()
             };
 
-            return Ok(self
-                .renderer
-                .0
-                .host
-                .call(call)
-                .map_err(Error::into_jinja)?
-                .as_str()
-                .map(Vec::from));
+            let content = self.renderer.0.host.call(call).map_err(Error::into_jinja)?;
+            return Ok(content.as_str().map(Vec::from));
         };
 
         let (path, environment) = path.split_once("?saltenv=").unwrap_or((path, &environment));
@@ -164,6 +178,7 @@ impl Scope<'_> {
     }
 }
 
+/// Converts any error into a template error.
 fn failed(cause: impl ToString) -> minijinja::Error {
     error(cause.to_string())
 }
@@ -172,12 +187,14 @@ fn empty() -> Value {
     map_of::<&str>([])
 }
 
+/// Returns `found`, or else the call's `default` argument, or else an empty string as in Salt.
 fn or_default(found: Option<Value>, arguments: &Arguments) -> Value {
     found
         .or_else(|| arguments.get(1, "default").as_ref().map(changeable))
         .unwrap_or_else(|| "".into())
 }
 
+/// Returns `value` as a mutable map, and fails if it is not a map.
 fn dictionary(value: Value) -> Result {
     match value.kind() {
         ValueKind::Map => Ok(changeable(&value)),
@@ -185,17 +202,19 @@ fn dictionary(value: Value) -> Result {
     }
 }
 
+/// Implements `pillar.get`. With `merge=True`, the pillar's value is merged over a default of the
+/// same type.
 fn pillar_get(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     match (scope.find(arguments, 4)?, arguments.get(1, "default")) {
         (Some(found), Some(default))
             if arguments.flag(2, "merge", false) && default.kind() == found.kind() =>
         {
-            let lists = arguments.flag(
+            let merge_lists = arguments.flag(
                 3,
                 "merge_nested_lists",
                 scope.renderer.option("pillar_merge_lists").is_true(),
             );
-            Ok(merge(&default, &found, lists || found.kind() == ValueKind::Seq))
+            Ok(merge(&default, &found, merge_lists || found.kind() == ValueKind::Seq))
         }
         (None, None) if scope.renderer.option("pillar_raise_on_missing").is_true() => {
             let message = format!("Pillar key not found: {}", arguments.text(0, "key")?);
@@ -205,6 +224,7 @@ fn pillar_get(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     }
 }
 
+/// Implements `pillar.keys`, which fails unless the key refers to a map.
 fn pillar_keys(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     match scope.find(arguments, 1)?.filter(|found| found.kind() == ValueKind::Map) {
         Some(map) => Ok(list_of(pairs(&map).into_iter().map(|(key, _)| key))),
@@ -214,6 +234,8 @@ fn pillar_keys(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     }
 }
 
+/// Returns `value` with each scalar replaced by the name of its Python type, for
+/// `pillar.obfuscate`.
 fn obfuscate(value: &Value) -> Value {
     match value.kind() {
         ValueKind::Map => {
@@ -227,6 +249,8 @@ fn obfuscate(value: &Value) -> Value {
     }
 }
 
+/// Implements `item`, `items` and `data` for the pillar and the grains. Returns a map of the
+/// requested keys. Without arguments, `items` and `data` return all the data.
 fn item(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     if arguments.by_place.is_empty() && scope.verb() != "item" {
         return Ok(scope.data().clone());
@@ -239,8 +263,12 @@ fn item(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     Ok(map_of(arguments.by_place.iter().map(|key| (key.clone(), value(key)))))
 }
 
-/// A value picked by a grain or pillar key: patterns over the lookup's keys, or `default`; `base`
-/// goes under it, `merge` over it.
+/// Implements `grains.filter_by` and `pillar.filter_by`, which select an entry of `lookup_dict` by
+/// the value of a grain or pillar key.
+///
+/// The keys of `lookup_dict` are globs. If none matches, the entry named by `default` is used. The
+/// selected entry is merged over the entry named by `base`, and the map `merge` is merged over the
+/// result.
 fn filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let lookup = dictionary(arguments.needed(0, "lookup_dict")?)?;
     let key = arguments
@@ -248,35 +276,45 @@ fn filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
         .or(arguments.get(1, "pillar"))
         .unwrap_or_else(|| "os_family".into());
     let entries = pairs(&lookup);
-    let some = |value: &Value| !value.is_none();
+    let is_set = |value: &Value| !value.is_none();
 
-    let pick = |own: Value| {
+    // Select the first entry that matches. If the grain is a list, try its items in order.
+    let matching_entry = |actual: Value| {
         entries
             .iter()
-            .find(|(key, _)| fits(&text(key), &text(&own)))
+            .find(|(key, _)| fits(&text(key), &text(&actual)))
             .map(|(_, value)| value.clone())
     };
 
-    let picked = find(scope.data(), &key, ":").iter().flat_map(items).filter_map(pick).find(some);
+    let selected = find(scope.data(), &key, ":")
+        .iter()
+        .flat_map(items)
+        .filter_map(matching_entry)
+        .find(is_set);
     let default = || {
-        get(&lookup, arguments.get(3, "default").unwrap_or_else(|| "default".into())).filter(some)
-    };
-    let picked = match (
-        picked.or_else(default),
-        arguments.given(4, "base").and_then(|base| get(&lookup, base)),
-    ) {
-        (Some(picked), Some(base)) if base.kind() == ValueKind::Map => {
-            Some(merge(&base, &dictionary(picked)?, false))
-        }
-        (picked, base) => picked.or(base).filter(some),
+        get(&lookup, arguments.get(3, "default").unwrap_or_else(|| "default".into())).filter(is_set)
     };
 
-    match (picked, arguments.given(2, "merge").map(dictionary).transpose()?) {
-        (Some(picked), Some(over)) => Ok(update(&dictionary(picked)?, &over, false)),
-        (picked, over) => Ok(picked.or(over).into()),
+    // Merge the selected entry over the `base` entry.
+    let selected = match (
+        selected.or_else(default),
+        arguments.given(4, "base").and_then(|base| get(&lookup, base)),
+    ) {
+        (Some(selected), Some(base)) if base.kind() == ValueKind::Map => {
+            Some(merge(&base, &dictionary(selected)?, false))
+        }
+        (selected, base) => selected.or(base).filter(is_set),
+    };
+
+    // Merge the `merge` argument over the result.
+    match (selected, arguments.given(2, "merge").map(dictionary).transpose()?) {
+        (Some(selected), Some(over)) => Ok(update(&dictionary(selected)?, &over, false)),
+        (selected, over) => Ok(selected.or(over).into()),
     }
 }
 
+/// Implements `config.get`, which looks up a nested key in the options, the grains and the pillar.
+/// Returns the first value found, or merges all values if `merge` asks for that.
 fn config_get(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let key = arguments.needed(0, "key")?;
     let delimiter = arguments.delimiter(2);
@@ -285,18 +323,21 @@ fn config_get(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     if !found.is_empty()
         && arguments.given(3, "merge").is_some_and(|strategy| text(&strategy) != "overwrite")
     {
-        // What is merged into is a plain map, so that the filter `yaml` sorts it.
+        // Merge into a new plain map, so that the `yaml` filter sorts the result.
         return Ok(found.iter().rev().fold(empty(), |weak, strong| update(&weak, strong, false)));
     }
     Ok(or_default(found.into_iter().next(), arguments))
 }
 
+/// Implements `config.option`, which returns the first value of a top-level key in the options, the
+/// grains and the pillar.
 fn config_option(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let key = arguments.needed(0, "value")?;
     Ok(or_default(scope.layers(arguments).find_map(|layer| get(layer, key.clone())), arguments))
 }
 
-/// The argument `dest`, or a copy of it unless it is to change `in_place`.
+/// Returns the map that `defaults.merge` or `defaults.update` changes. This is the argument `dest`,
+/// or a copy of it if `in_place` is false.
 fn destination(arguments: &Arguments) -> Result {
     match (arguments.needed(0, "dest")?, arguments.flag(3, "in_place", true)) {
         (into, true) => dictionary(into),
@@ -304,10 +345,12 @@ fn destination(arguments: &Arguments) -> Result {
     }
 }
 
+/// Returns `value` as a mutable map, treating none as an empty map. Fails for any other type.
 fn or_empty(value: Value) -> Result {
     if value.is_none() { Ok(empty()) } else { dictionary(value) }
 }
 
+/// Implements `defaults.merge`, which merges the map `src` into the map `dest`.
 fn defaults_merge(_: &Scope<'_>, arguments: &Arguments) -> Result {
     Ok(update(
         &destination(arguments)?,
@@ -316,6 +359,8 @@ fn defaults_merge(_: &Scope<'_>, arguments: &Arguments) -> Result {
     ))
 }
 
+/// Implements `defaults.update`, which fills in each value of the map `dest` from the map
+/// `defaults`.
 fn defaults_update(_: &Scope<'_>, arguments: &Arguments) -> Result {
     let nodes = destination(arguments)?;
     let defaults = or_empty(arguments.needed(1, "defaults")?)?;
@@ -330,11 +375,12 @@ fn defaults_update(_: &Scope<'_>, arguments: &Arguments) -> Result {
     Ok(nodes)
 }
 
+/// Implements `slsutil.update`, which merges the map `upd` into the map `dest` in place.
 fn slsutil_update(_: &Scope<'_>, arguments: &Arguments) -> Result {
     let into = dictionary(arguments.needed(0, "dest")?)?;
-    let lists = arguments.flag(3, "merge_lists", false);
+    let merge_lists = arguments.flag(3, "merge_lists", false);
     let strategy = if arguments.flag(2, "recursive_update", true) {
-        Strategy::Recurse { lists }
+        Strategy::Recurse { lists: merge_lists }
     } else {
         Strategy::Overwrite
     };
@@ -342,11 +388,15 @@ fn slsutil_update(_: &Scope<'_>, arguments: &Arguments) -> Result {
     Ok(into)
 }
 
-fn merge_all(maps: &[Value], arguments: &Arguments, strategy_place: usize) -> Result {
-    let lists = arguments.flag(strategy_place + 2, "merge_lists", false);
-    let strategy =
-        Strategy::named(Some(&arguments.text_or(strategy_place, "strategy", "smart")), lists)
-            .map_err(error)?;
+/// Implements `slsutil.merge` and `slsutil.merge_all`, which merge `maps` in order into a copy of
+/// the first. `strategy_position` is the position of the call's `strategy` argument.
+fn merge_all(maps: &[Value], arguments: &Arguments, strategy_position: usize) -> Result {
+    let merge_lists = arguments.flag(strategy_position + 2, "merge_lists", false);
+    let strategy = Strategy::named(
+        Some(&arguments.text_or(strategy_position, "strategy", "smart")),
+        merge_lists,
+    )
+    .map_err(error)?;
     let merged = dictionary(maps.first().map_or_else(empty, deep_copy))?;
     for map in maps.iter().skip(1) {
         strategy.apply(&merged, &dictionary(map.clone())?);
@@ -354,6 +404,8 @@ fn merge_all(maps: &[Value], arguments: &Arguments, strategy_place: usize) -> Re
     Ok(merged)
 }
 
+/// Implements `slsutil.renderer`, which renders a file or a string. The call's keyword arguments
+/// become template variables.
 fn render(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let path = arguments.text_or(0, "path", "");
     let source = match arguments.given(1, "string") {
@@ -364,12 +416,14 @@ fn render(scope: &Scope<'_>, arguments: &Arguments) -> Result {
         .map_err(failed)?,
     };
 
+    // A `#!` line in the source overrides `default_renderer`. Jinja alone gives text instead of
+    // data.
     let pipe = arguments.text_or(2, "default_renderer", "jinja|yaml");
-    let names = map_of(arguments.by_name.clone());
+    let variables = map_of(arguments.by_name.clone());
     let source = match pipe.as_str() {
         pipe if pipe == "jinja|yaml" || source.starts_with("#!") => source,
         "jinja" => {
-            let rendered = scope.renderer.text(scope.environment, &source, &names);
+            let rendered = scope.renderer.text(scope.environment, &source, &variables);
             return rendered.map(Value::from).map_err(Error::into_jinja);
         }
         pipe => format!("#!{pipe}\n{source}"),
@@ -378,11 +432,12 @@ fn render(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let path = path.trim_start_matches("salt://");
     Ok(scope
         .renderer
-        .document(scope.environment, "", path, &source, &names)
+        .document(scope.environment, "", path, &source, &variables)
         .map_err(Error::into_jinja)?
         .data)
 }
 
+/// Implements `slsutil.serialize`. All further keyword arguments are options for the serializer.
 fn serialize(_: &Scope<'_>, arguments: &Arguments) -> Result {
     let options =
         arguments.by_name.iter().filter(|(name, _)| name != "serializer" && name != "obj");
@@ -392,6 +447,8 @@ fn serialize(_: &Scope<'_>, arguments: &Arguments) -> Result {
         .map_err(Error::into_jinja)
 }
 
+/// Implements `slsutil.deserialize`. Fails if text that the minion controls would change the
+/// structure of the data.
 fn deserialize(_: &Scope<'_>, arguments: &Arguments) -> Result {
     match (arguments.text(0, "serializer")?.as_str(), arguments.text(1, "stream_or_string")?) {
         ("yaml", text) => {
@@ -402,6 +459,8 @@ fn deserialize(_: &Scope<'_>, arguments: &Arguments) -> Result {
     }
 }
 
+/// Implements `slsutil.file_exists`, `slsutil.dir_exists` and `slsutil.path_exists`, which look for
+/// a path in the tree.
 fn path_exists(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let paths = scope
         .renderer
@@ -413,6 +472,8 @@ fn path_exists(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     Ok((file || (scope.verb() != "file_exists" && paths.contains(&format!("{path}/")))).into())
 }
 
+/// Implements `cp.list_master`, `cp.list_master_dirs` and `cp.list_states`, which list the files,
+/// directories or SLS names of the tree.
 fn list_tree(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let tree = scope.renderer.tree();
     let environment = arguments.text_or(0, "saltenv", scope.environment);
@@ -431,19 +492,27 @@ fn list_tree(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     ))
 }
 
+/// Implements `cp.hash_file`. Returns the file's SHA-256 digest, or an empty string if the file
+/// does not exist.
 fn hash_file(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let Some(bytes) = scope.read(arguments)? else { return Ok("".into()) };
     Ok(map_of([("hsum", digest("sha256", &bytes)?), ("hash_type", "sha256".into())]))
 }
 
+/// Implements `hashutil.digest` and its variants, such as `hashutil.sha256_digest`.
 fn hash_text(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let algorithm =
         arguments.text_or(1, "checksum", scope.verb().strip_suffix("_digest").unwrap_or("md5"));
     digest(&algorithm, arguments.text(0, "instr")?.as_bytes())
 }
 
+/// Implements the functions such as `match.glob` and `match.grain`, which return whether a target
+/// matches the minion.
 fn matches(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let mut matcher = scope.renderer.matcher();
+
+    // The second positional argument is `delimiter` for grain and pillar matchers, and `minion_id`
+    // for the others.
     let has_path = scope.verb().starts_with("grain") || scope.verb().starts_with("pillar");
     matcher.id = arguments.text_or(if has_path { NAMED } else { 1 }, "minion_id", &matcher.id);
     let target: Vec<String> = items(&arguments.needed(0, "tgt")?).iter().map(text).collect();
@@ -453,6 +522,8 @@ fn matches(scope: &Scope<'_>, arguments: &Arguments) -> Result {
         .map_err(error)
 }
 
+/// Implements `match.filter_by`. Returns the value of the first target in `lookup` that matches the
+/// minion, or else the default entry.
 fn match_filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     let lookup = arguments.needed(0, "lookup")?;
     let mut matcher = scope.renderer.matcher();
@@ -470,11 +541,13 @@ fn match_filter_by(scope: &Scope<'_>, arguments: &Arguments) -> Result {
     Ok(get(&lookup, arguments.text_or(5, "default", "default")).into())
 }
 
+/// Implements `network.ip_in_subnet`. An invalid address or network gives false.
 fn ip_in_subnet(_: &Scope<'_>, arguments: &Arguments) -> Result {
     let both = network(&arguments.text(0, "ip_addr")?).zip(network(&arguments.text(1, "cidr")?));
     Ok(both.is_some_and(|(address, subnet)| subnet.contains(&address.addr())).into())
 }
 
+/// Implements `network.calc_net`, which returns the network of an address in CIDR notation.
 fn calc_net(_: &Scope<'_>, arguments: &Arguments) -> Result {
     let mask = arguments.given(1, "netmask").map(|mask| format!("/{mask}")).unwrap_or_default();
     Ok(filters::subnet(&(arguments.text(0, "ip_addr")? + &mask))?.trunc().to_string().into())

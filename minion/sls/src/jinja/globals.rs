@@ -1,5 +1,5 @@
-//! The global functions of templates: Jinja's and Salt's own, and those that [`super::rewrite`]
-//! makes templates call.
+//! The global functions of templates. These are Jinja's and Salt's own functions, and the helpers
+//! whose calls [`super::rewrite`] inserts.
 
 use super::arguments::Arguments;
 use super::{filters, rewrite};
@@ -11,14 +11,16 @@ use minijinja::value::{Kwargs, Object, ObjectRepr, Rest};
 use minijinja::{Environment, Error, State};
 use std::sync::Arc;
 
-/// The variable that holds the globals and all that the outermost template was given.
+/// The name of a hidden template variable that holds the globals and all variables that the
+/// outermost template was given.
 pub(super) const NAMES: &str = "__names";
 
-/// Variables and their values; a later one hides an earlier one. They are too few to be worth
-/// hashing.
+/// The names and values of template variables. A later entry shadows an earlier one of the same
+/// name. There are too few of them for a hash map to pay off.
 pub(super) type Variables = Vec<(Value, Value)>;
 
-/// The context of a template, and the value of [`NAMES`] within it.
+/// The root context of a template, which resolves its variables and globals. The hidden variable
+/// `__names` refers to this object.
 #[derive(Debug)]
 pub(super) struct Names {
     pub given: Variables,
@@ -35,21 +37,23 @@ impl Object for Names {
             return Some(Value::from_dyn_object(Arc::clone(self)));
         }
 
-        // Most lookups are for these, and the environment finds them faster.
+        // Most lookups are for these helpers. Returning `None` leaves them to the environment,
+        // which finds them faster.
         if [rewrite::CHANGEABLE, rewrite::ITERABLE, rewrite::ISOLATED].contains(&key) {
             return None;
         }
 
-        let given = self
+        let variable = self
             .given
             .iter()
             .rfind(|(name, _)| name.as_str() == Some(key))
             .map(|(_, value)| value.clone());
-        given
+        variable
             .or_else(|| self.jinja.globals().find(|(name, _)| *name == key).map(|(_, value)| value))
     }
 }
 
+/// Registers the global functions, including the helpers that rewritten templates call.
 pub(super) fn add(jinja: &mut Environment<'_>) {
     jinja.add_function(rewrite::CHANGEABLE, |value: Value| changeable(&value));
     jinja.add_function(rewrite::ISOLATED, |name: String| {
@@ -58,6 +62,8 @@ pub(super) fn add(jinja: &mut Environment<'_>) {
     jinja.add_function(rewrite::LOAD, |kind: String, text: String| filters::read(&kind, &text));
     jinja.add_function(rewrite::VARIADIC, |inner: Value| Value::from_object(Variadic(inner)));
 
+    // Wraps the iterable of each `for` loop. A loop over an untrusted string yields untrusted
+    // characters, and a loop over none is an error as in Python.
     jinja.add_function(rewrite::ITERABLE, |value: Value| {
         if let Some(renderer) = super::current_renderer() {
             renderer.0.untrusted.follow_characters(&value);
@@ -80,13 +86,15 @@ pub(super) fn add(jinja: &mut Environment<'_>) {
     }
 }
 
-/// Python's `%`: formats text, and gives the remainder of numbers.
+/// Implements Python's `%` operator, which formats a string or computes the remainder of two
+/// numbers.
 fn percent(left: Value, right: Value) -> Result<Value, Error> {
     let Some(pattern) = left.as_str() else {
         if !right.is_true() {
             return Err(error("modulo by zero"));
         }
 
+        // In Python, the remainder has the sign of the divisor.
         if let (true, Some(a), Some(b)) =
             (left.is_integer() && right.is_integer(), left.as_i64(), right.as_i64())
         {
@@ -100,6 +108,8 @@ fn percent(left: Value, right: Value) -> Result<Value, Error> {
         return Ok((a - b * (a / b).floor()).into());
     };
 
+    // minijinja has no `%r`, and prints lists and maps differently from Python. Convert those
+    // values to their `repr` first, and format them with `%s`.
     let mut values = if right.is_tuple() { items(&right) } else { vec![right] };
     let mut parts: Vec<String> = pattern.split("%%").map(str::to_owned).collect();
     let conversions = parts.iter().flat_map(|part| part.split('%').skip(1));
@@ -112,12 +122,14 @@ fn percent(left: Value, right: Value) -> Result<Value, Error> {
         }
     }
 
-    parts.iter_mut().for_each(|part| *part = part.replace("%r", "%s"));
+    for part in &mut parts {
+        *part = part.replace("%r", "%s");
+    }
     format(FormatStyle::Printf, &parts.join("%%"), &values).map(Value::from)
 }
 
-/// A macro that reads `varargs` or `kwargs`. They are its last two parameters, and get the surplus
-/// arguments.
+/// A wrapper around a Jinja macro that uses `varargs` or `kwargs`. The macro has been rewritten to
+/// take these as its last two parameters, and the wrapper passes the surplus arguments in them.
 #[derive(Debug)]
 struct Variadic(Value);
 
@@ -129,13 +141,17 @@ impl Object for Variadic {
     fn call(self: &Arc<Self>, state: &mut State<'_, '_>, values: &[Value]) -> Result<Value, Error> {
         let parameters: Vec<String> =
             items(&self.0.get_attr("arguments")?).iter().map(text).collect();
-        let Arguments { mut by_place, by_name, .. } = Arguments::of(values);
-        let varargs = by_place.split_off(by_place.len().min(parameters.len().saturating_sub(2)));
-        let (mut named, kwargs): (Vec<_>, Vec<_>) = by_name
+        let Arguments { by_place: mut positional, by_name: keywords, .. } = Arguments::of(values);
+
+        // Split off the positional and keyword arguments for which the macro has no parameter.
+        let varargs =
+            positional.split_off(positional.len().min(parameters.len().saturating_sub(2)));
+        let (mut named, kwargs): (Vec<_>, Vec<_>) = keywords
             .into_iter()
             .partition(|(name, _)| name == "caller" || parameters.contains(name));
+
         named.extend([("varargs".into(), tuple(varargs)), ("kwargs".into(), map_of(kwargs))]);
-        by_place.push(Kwargs::from_iter(named).into());
-        self.0.call(state, &by_place)
+        positional.push(Kwargs::from_iter(named).into());
+        self.0.call(state, &positional)
     }
 }

@@ -1,56 +1,70 @@
-//! The methods of Python's text that `minijinja_contrib` lacks or does differently.
+//! The methods of Python's `str` that `minijinja_contrib` lacks or implements differently.
 
 use super::arguments::Arguments;
 use crate::data::{Value, ValueKind, error, iterate, list_of, text, tuple};
 use minijinja::{Error, ErrorKind, State};
 use minijinja_contrib::pycompat::unknown_method_callback;
 
+/// Calls the Python method `method` on `value` with the arguments `values`. Other methods than the
+/// string methods listed here are left to `minijinja_contrib`.
 pub(super) fn call(
     state: &mut State<'_, '_>,
     value: &Value,
     method: &str,
     values: &[Value],
 ) -> Result<Value, Error> {
-    let Some(own) = value.as_str() else {
+    let Some(string) = value.as_str() else {
         return unknown_method_callback(state, value, method, values);
     };
 
     let arguments = Arguments::of(values);
     let width = || arguments.number(0, "width", 0);
     let fill = || arguments.text_or(1, "fillchar", " ");
-    let padding = |fill: &str| fill.repeat(width().saturating_sub(own.chars().count()));
+    let padding = |fill: &str| fill.repeat(width().saturating_sub(string.chars().count()));
+
     Ok(match method {
         "partition" | "rpartition" => {
-            let between = text(&arguments.given(0, "sep").ok_or_else(|| error("empty separator"))?);
-            let cut = if method == "partition" {
-                own.split_once(&between)
+            let separator =
+                text(&arguments.given(0, "sep").ok_or_else(|| error("empty separator"))?);
+            let halves = if method == "partition" {
+                string.split_once(&separator)
             } else {
-                own.rsplit_once(&between)
+                string.rsplit_once(&separator)
             };
-            let whole = if method == "partition" { [own, "", ""] } else { ["", "", own] };
-            tuple(cut.map_or(whole, |(before, after)| [before, &between, after]).map(Value::from))
+            let unsplit = if method == "partition" { [string, "", ""] } else { ["", "", string] };
+            tuple(
+                halves
+                    .map_or(unsplit, |(before, after)| [before, &separator, after])
+                    .map(Value::from),
+            )
         }
-        "split" | "rsplit" => list_of(split(own, &arguments, method == "rsplit")?),
-        "splitlines" if arguments.flag(0, "keepends", false) => list_of(own.split_inclusive('\n')),
-        "splitlines" => list_of(own.lines()),
-        "removeprefix" => own.strip_prefix(&arguments.text(0, "prefix")?).unwrap_or(own).into(),
-        "removesuffix" => own.strip_suffix(&arguments.text(0, "suffix")?).unwrap_or(own).into(),
-        "ljust" => format!("{own}{}", padding(&fill())).into(),
-        "rjust" => format!("{}{own}", padding(&fill())).into(),
-        "center" => center(own, width(), &fill()).into(),
+        "split" | "rsplit" => list_of(split(string, &arguments, method == "rsplit")?),
+        "splitlines" if arguments.flag(0, "keepends", false) => {
+            list_of(string.split_inclusive('\n'))
+        }
+        "splitlines" => list_of(string.lines()),
+        "removeprefix" => {
+            string.strip_prefix(&arguments.text(0, "prefix")?).unwrap_or(string).into()
+        }
+        "removesuffix" => {
+            string.strip_suffix(&arguments.text(0, "suffix")?).unwrap_or(string).into()
+        }
+        "ljust" => format!("{string}{}", padding(&fill())).into(),
+        "rjust" => format!("{}{string}", padding(&fill())).into(),
+        "center" => center(string, width(), &fill()).into(),
         "zfill" => {
-            let (sign, digits) = own.split_at(usize::from(own.starts_with(['-', '+'])));
+            let (sign, digits) = string.split_at(usize::from(string.starts_with(['-', '+'])));
             format!("{sign}{}{digits}", padding("0")).into()
         }
-        "expandtabs" => expand_tabs(own, arguments.number(0, "tabsize", 8)).into(),
+        "expandtabs" => expand_tabs(string, arguments.number(0, "tabsize", 8)).into(),
         "index" | "rindex" => {
             let found =
                 unknown_method_callback(state, value, &method.replace("index", "find"), values)?;
             found.as_usize().ok_or_else(|| error("substring not found"))?.into()
         }
-        "encode" => Value::from_bytes(own.into()),
-        "decode" if value.kind() == ValueKind::Bytes => own.into(),
-        "title" => own
+        "encode" => Value::from_bytes(string.into()),
+        "decode" if value.kind() == ValueKind::Bytes => string.into(),
+        "title" => string
             .split_inclusive(|c: char| !c.is_alphabetic())
             .map(capitalize)
             .collect::<String>()
@@ -63,13 +77,15 @@ pub(super) fn call(
                     c.to_lowercase().to_string()
                 }
             };
-            own.chars().map(swap).collect::<String>().into()
+            string.chars().map(swap).collect::<String>().into()
         }
         "join" => {
             let parts = iterate(&arguments.needed(0, "iterable")?)?;
             let parts: Option<Vec<&str>> = parts.iter().map(Value::as_str).collect();
-            parts.ok_or_else(|| error("join takes text only"))?.join(own).into()
+            parts.ok_or_else(|| error("join takes text only"))?.join(string).into()
         }
+
+        // minijinja would accept the next two cases, but Python and Jinja raise an error.
         "startswith" | "endswith"
             if values.iter().any(|value| value.kind() == ValueKind::Seq && !value.is_tuple()) =>
         {
@@ -82,18 +98,23 @@ pub(super) fn call(
     })
 }
 
+/// Returns `word` with its first character in upper case and the rest in lower case.
 pub(super) fn capitalize(word: &str) -> String {
     let (first, rest) = word.split_at(word.chars().next().map_or(0, char::len_utf8));
     first.to_uppercase() + &rest.to_lowercase()
 }
 
+/// Centers `text` in `width` characters by padding it with `fill`, like Python's `str.center`.
 pub(super) fn center(text: &str, width: usize, fill: &str) -> String {
     let margin = width.saturating_sub(text.chars().count());
-    // An odd margin leans to the left only in an odd width.
+    // As in Python, an odd padding puts its extra character on the left only if the width is odd
+    // too.
     let left = margin / 2 + (margin & width & 1);
     format!("{}{text}{}", fill.repeat(left), fill.repeat(margin - left))
 }
 
+/// Replaces each tab with spaces up to the next multiple of `size` columns, like Python's
+/// `str.expandtabs`.
 fn expand_tabs(text: &str, size: usize) -> String {
     let mut parts = text.split('\t');
     let mut out = parts.next().unwrap_or_default().to_owned();
@@ -104,23 +125,32 @@ fn expand_tabs(text: &str, size: usize) -> String {
     out
 }
 
-fn split<'a>(own: &'a str, arguments: &Arguments, from_end: bool) -> Result<Vec<&'a str>, Error> {
-    let most = arguments.number(1, "maxsplit", usize::MAX).saturating_add(1);
+/// Implements Python's `str.split`, or `str.rsplit` if `from_end` is set. Without a separator, the
+/// string is split at runs of whitespace.
+fn split<'a>(
+    string: &'a str,
+    arguments: &Arguments,
+    from_end: bool,
+) -> Result<Vec<&'a str>, Error> {
+    let parts_max = arguments.number(1, "maxsplit", usize::MAX).saturating_add(1);
     let mut parts = match arguments.get(0, "sep").as_ref().and_then(Value::as_str) {
         Some("") => return Err(error("empty separator")),
-        Some(between) if from_end => own.rsplitn(most, between).collect(),
-        Some(between) => own.splitn(most, between).collect(),
+        Some(separator) if from_end => string.rsplitn(parts_max, separator).collect(),
+        Some(separator) => string.splitn(parts_max, separator).collect(),
         None => {
+            // Take one word at a time. The last allowed part keeps all of the remaining text.
             let trim = if from_end { str::trim_end } else { str::trim_start };
             let mut parts = Vec::new();
-            let mut rest = trim(own);
+            let mut rest = trim(string);
             while !rest.is_empty() {
-                let last =
+                let split_last_word =
                     || rest.rsplit_once(char::is_whitespace).map(|(rest, word)| (word, rest));
-                let cut = if from_end { last() } else { rest.split_once(char::is_whitespace) };
-                let (word, others) = cut.filter(|_| parts.len() + 1 < most).unwrap_or((rest, ""));
+                let cut =
+                    if from_end { split_last_word() } else { rest.split_once(char::is_whitespace) };
+                let (word, remainder) =
+                    cut.filter(|_| parts.len() + 1 < parts_max).unwrap_or((rest, ""));
                 parts.push(word);
-                rest = trim(others);
+                rest = trim(remainder);
             }
             parts
         }

@@ -1,8 +1,9 @@
-//! The Jinja renderer: Salt's templates, rendered for one minion.
+//! The Jinja renderer, which renders Salt's templates for one minion.
 //!
 //! ```text
-//!   source ── rewrite ── minijinja ── text ── YAML ──▶ Document: data, and the source line of each state
-//!                           │ filters · methods · salt[…]: built-in functions, or the Host's
+//!   source ── rewrite ── minijinja ── text ── YAML ──▶ Document: data and source lines
+//!                           │
+//!                           └ filters · methods · salt[…] (built in, or run by the Host)
 //! ```
 
 #![allow(
@@ -54,108 +55,123 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use untrusted::Untrusted;
 
-/// How deep renderings may nest through functions such as `slsutil.renderer`, which minijinja does
-/// not count.
+/// The maximum depth to which renderings may nest through functions such as `slsutil.renderer`.
+/// minijinja's own recursion limit does not cover these.
 const DEPTH_MAX: usize = 16;
 
 thread_local! {
-    /// The renderer of each rendering that is under way, the innermost last. Filters cannot hold
-    /// it: they serve many minions.
+    /// The renderers of the renderings in progress on this thread, the innermost last. Filters find
+    /// their renderer here, because they are shared between minions and cannot store it.
     static RENDERERS: RefCell<Vec<Renderer>> = const { RefCell::new(Vec::new()) };
 }
 
+/// Returns the renderer of the innermost rendering on this thread, or `None` outside a rendering.
 fn current_renderer() -> Option<Renderer> {
     RENDERERS.with_borrow(|renderers| renderers.last().cloned())
 }
 
+/// Returns the host of the innermost rendering on this thread. Fails outside a rendering.
 fn current_host() -> Result<Arc<dyn Host>, minijinja::Error> {
     let renderer =
         current_renderer().ok_or_else(|| data::error("no template is being rendered"))?;
     Ok(renderer.0.host.clone())
 }
 
-/// What templates learn from the machine that renders them.
+/// The services that templates need from the machine that renders them, such as execution
+/// functions, the time and secrets.
 pub trait Host: Send + Sync {
-    /// Whether there is an execution function of this name.
+    /// Returns whether the host has an execution function of this name.
     fn has(&self, function: &str) -> bool;
     /// Runs an execution function and returns its value.
     ///
     /// Fails if the function fails or may not run here. A command that exits with a code other
     /// than 0 still has a value.
     fn call(&self, call: Invocation) -> Result<Json, Error>;
-    /// The time, in the machine's zone.
+    /// Returns the current time in the machine's time zone.
     fn now(&self) -> jiff::Zoned;
-    /// A random number, good enough for passwords.
+    /// Returns a random number that is secure enough for generating passwords.
     fn random(&self) -> u64;
-    /// Takes what a template writes with `log.LEVEL`.
+    /// Logs a message that a template wrote with `log.LEVEL`.
     fn log(&self, level: &str, message: &str);
-    /// The data of an SLS whose renderers are not built in; `None` if this host has no others.
+    /// Renders an SLS that uses renderers that are not built in, and returns its data or an error
+    /// message. Returns `None` if the host has no further renderers.
     fn render(&self, _minion: &Minion, _sls: &Foreign<'_>) -> Option<Result<Json, String>> {
         None
     }
-    /// Whether a state module that is not built in may react to `watch`.
+    /// Returns whether a state module that is not built in may react to `watch`.
     fn reacts(&self, _module: &str) -> bool {
         false
     }
-    /// The secrets that are given to the minion.
+    /// Returns the secrets that the minion has been given, or `None` if this host provides no
+    /// secrets.
     fn secrets(&self) -> Option<&Secrets> {
         None
     }
-    /// The keys for gpg and sops.
+    /// Returns the decrypter for gpg and sops, or `None` if this host does not decrypt.
     fn decrypter(&self) -> Option<&dyn Decrypt> {
         None
     }
-    /// Hears of every file that a template imports or includes, also if it is [`Compiled`] already
-    /// and not read again.
+    /// Notifies the host that a template imports or includes a file. This is called even if the
+    /// file is already cached and is therefore not read again.
     fn imports(&self, _environment: &str, _path: &str) {}
 }
 
-/// The minion that templates are rendered for. All three are maps.
+/// The data of the minion for which templates are rendered. All three fields are maps.
 #[derive(Debug, Clone)]
 pub struct Minion {
-    /// Its grains.
+    /// The minion's grains.
     pub grains: Value,
-    /// Its pillar.
+    /// The minion's pillar.
     pub pillar: Value,
-    /// Its configuration under Salt's names, with `id`: the `opts` of templates.
+    /// The minion's configuration under Salt's option names, including `id`. Templates see it as
+    /// `opts`.
     pub options: Value,
 }
 
-/// Renders one tree for one minion. Later templates see what earlier ones changed in the pillar, so
-/// it serves one run.
+/// A renderer for the templates of one tree and one minion.
+///
+/// Use a renderer for only one state run, because later templates see the changes that earlier
+/// templates made to the pillar.
 #[derive(Clone)]
 pub struct Renderer(Arc<Inner>);
 
+/// The data that the clones of a [`Renderer`] share.
 struct Inner {
     tree: Arc<dyn Tree>,
     host: Arc<dyn Host>,
     minion: Minion,
-    /// The name `pillar` within an SLS, which Salt keeps apart from what `pillar.get` gives.
+    /// The value of the variable `pillar` in SLS files. As in Salt, it is a separate copy from the
+    /// one that `pillar.get` reads.
     pillar_of_sls: Value,
     compiled: Arc<Compiled>,
-    /// The minion's own words, if this renderer makes its pillar.
+    /// The values that the minion controls, such as its grains. They are tracked only while this
+    /// renderer builds the minion's pillar.
     untrusted: Arc<Untrusted>,
 }
 
-/// The templates of a tree, each compiled when it is first needed. Renderers of many minions may
-/// share them.
+/// A cache of a tree's compiled templates. Each template is compiled on first use, and the
+/// renderers of many minions may share the cache.
 pub struct Compiled {
     tree: Arc<dyn Tree>,
-    /// Whether SLS are kept too. For a single minion only imports are worth their memory.
+    /// Whether top-level files such as SLS are cached, in addition to imported templates. For a
+    /// single minion, only imports are worth the memory.
     keeps_all: bool,
-    /// Each keeps the templates that it has compiled.
+    /// One minijinja environment for each combination of settings. Each holds the templates that it
+    /// has compiled.
     environments: Mutex<HashMap<Settings, Arc<Environment<'static>>>>,
-    /// The same templates as files with gpg see them: see [`provenance`].
+    /// A second cache for files that use the `gpg` renderer. Its templates have their PGP messages
+    /// tagged, as [`provenance`] explains.
     tagged: OnceLock<Arc<Compiled>>,
 }
 
 impl Compiled {
-    /// For a tree that never changes.
+    /// Creates an empty cache for `tree`, whose files must never change.
     pub fn new(tree: Arc<dyn Tree>) -> Self {
         Self { tree, keeps_all: true, environments: Mutex::default(), tagged: OnceLock::new() }
     }
 
-    /// Whether `source` is the file at `path`, and to be kept.
+    /// Returns whether the template `source` can be taken from the cache. This requires that
+    /// top-level files are cached, and that `source` is identical to the tree's file at `path`.
     fn keeps(&self, environment: &str, path: &str, source: &str) -> bool {
         self.keeps_all
             && self
@@ -166,7 +182,7 @@ impl Compiled {
 }
 
 impl Renderer {
-    /// A renderer with its own copy of the minion's data.
+    /// Creates a renderer with its own copy of the minion's data and its own template cache.
     pub fn new(tree: Arc<dyn Tree>, host: Arc<dyn Host>, minion: &Minion) -> Self {
         Self::sharing(
             Arc::new(Compiled { keeps_all: false, ..Compiled::new(tree.clone()) }),
@@ -176,7 +192,8 @@ impl Renderer {
         )
     }
 
-    /// The same with templates that others have compiled, from the same files as those of `tree`.
+    /// Creates a renderer with its own copy of the minion's data and a shared template cache. The
+    /// cache must have been created for the same files as those of `tree`.
     pub fn sharing(
         compiled: Arc<Compiled>,
         tree: Arc<dyn Tree>,
@@ -196,84 +213,99 @@ impl Renderer {
         }))
     }
 
-    /// A renderer whose templates begin with this one's data as it is now, and cannot change it.
+    /// Creates an independent renderer that starts with a copy of this renderer's current grains,
+    /// pillar and options.
     pub fn fork(&self) -> Self {
         Self::new(self.0.tree.clone(), self.0.host.clone(), &self.0.minion)
     }
 
-    /// The files that it renders.
+    /// Returns the tree whose files this renderer renders.
     pub fn tree(&self) -> &Arc<dyn Tree> {
         &self.0.tree
     }
 
-    /// The minion that it renders for.
+    /// Returns the data of the minion for which templates are rendered.
     pub fn minion(&self) -> &Minion {
         &self.0.minion
     }
 
-    /// The pillar, with what templates have changed in it.
+    /// Returns the minion's pillar, including any changes that templates have made to it.
     pub fn pillar(&self) -> &Value {
         &self.0.minion.pillar
     }
 
-    /// An SLS by its name with dots; `None` if there is none. `names` is a map of further
-    /// variables, or undefined.
+    /// Renders the SLS with the dotted name `sls`. Returns `None` if it does not exist. `variables`
+    /// is a map of extra template variables, or undefined.
+    ///
+    /// Fails if the file cannot be read or does not render.
     pub fn sls(
         &self,
         environment: &str,
         sls: &str,
-        names: &Value,
+        variables: &Value,
     ) -> Result<Option<Document>, Error> {
         let found = self
             .tree()
             .sls(environment, sls)
             .map_err(|error| Place::default().refuse(error.to_string()))?;
         found
-            .map(|(path, source)| self.document(environment, sls, &path, &source, names))
+            .map(|(path, source)| self.document(environment, sls, &path, &source, variables))
             .transpose()
     }
 
-    /// `source` as the SLS `sls` at `path`, through the renderers that its first line names.
+    /// Renders `source` as the SLS `sls` at `path`, with the renderers that its `#!` line names.
+    /// `variables` is a map of extra template variables, or undefined.
+    ///
+    /// Fails if a renderer is not available, or if rendering, parsing or decryption fails.
     pub fn document(
         &self,
         environment: &str,
         sls: &str,
         path: &str,
         source: &str,
-        names: &Value,
+        variables: &Value,
     ) -> Result<Document, Error> {
         if encrypted::is_sops(source) {
             return self.sops_document(path, source);
         }
 
-        let first = source.lines().next().unwrap_or_default();
-        let usual = self.option("renderer");
-        let (pipe, source) = match first.strip_prefix("#!").filter(|pipe| !pipe.starts_with('/')) {
-            Some(pipe) => (pipe, &source[first.len()..]),
-            None => (usual.as_str().unwrap_or("jinja|yaml"), source),
-        };
+        // A first line such as `#!jinja|yaml` overrides the default pipeline of renderers. A `#!/…`
+        // line is a script's shebang instead.
+        let first_line = source.lines().next().unwrap_or_default();
+        let default_pipe = self.option("renderer");
+        let (pipe, source) =
+            match first_line.strip_prefix("#!").filter(|pipe| !pipe.starts_with('/')) {
+                Some(pipe) => (pipe, &source[first_line.len()..]),
+                None => (default_pipe.as_str().unwrap_or("jinja|yaml"), source),
+            };
+
+        // A final `gpg` step is built in only if the host can decrypt.
         let before_gpg = pipe.rsplit_once('|').filter(|(_, last)| last.trim() == "gpg");
-        let file = Foreign { environment, sls, path, source, names };
-        let Some(((pipe, _), keys)) = before_gpg.zip(self.0.host.decrypter()) else {
+        let file = Foreign { environment, sls, path, source, names: variables };
+        let Some(((pipe, _), decrypter)) = before_gpg.zip(self.0.host.decrypter()) else {
             return self.through(pipe, file);
         };
 
+        // Tag the PGP messages in the source before rendering, so that only messages from the tree
+        // are decrypted afterwards.
         encrypted::gpg(
             self.tagging()
                 .through(pipe, Foreign { source: &provenance::tagged(source), ..file })?,
-            keys,
+            decrypter,
             pipe,
         )
     }
 
+    /// Renders `file` with the pipeline of renderers `pipe`, such as `jinja|yaml`. Pipelines that
+    /// are not built in are passed to the host.
     fn through(&self, pipe: &str, file: Foreign<'_>) -> Result<Document, Error> {
-        let Foreign { environment, sls, path, source, names } = file;
+        let Foreign { environment, sls, path, source, names: variables } = file;
         let parse = |text: Rendered| {
             if pipe.contains("json") { text.into_json() } else { text.into_yaml() }
         };
         match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
             ["jinja", "yaml" | "json"] | ["yaml_jinja" | "json_jinja"] => {
-                let document = parse(self.as_sls(environment, sls, path, source, names)?)?;
+                let document = parse(self.as_sls(environment, sls, path, source, variables)?)?;
                 document.check_untrusted(&self.0.untrusted)?;
                 Ok(document)
             }
@@ -282,59 +314,73 @@ impl Renderer {
         }
     }
 
-    /// The text of a template as it renders within an SLS.
-    pub fn text(&self, environment: &str, source: &str, names: &Value) -> Result<String, Error> {
-        Ok(self.as_sls(environment, "", "", source, names)?.text)
+    /// Renders the template `source` to text, with the variables that an SLS has. `variables` is a
+    /// map of extra variables, or undefined.
+    ///
+    /// Fails if the template has a syntax error or raises an error.
+    pub fn text(
+        &self,
+        environment: &str,
+        source: &str,
+        variables: &Value,
+    ) -> Result<String, Error> {
+        Ok(self.as_sls(environment, "", "", source, variables)?.text)
     }
 
-    /// The text of a managed file, whose template `source` stands at `path`. `names` is a map of
-    /// its variables.
+    /// Renders the template of a managed file to text. `source` is the template, `path` is its path
+    /// in the tree, and `variables` is a map of extra variables.
+    ///
+    /// Fails if the template has a syntax error or raises an error.
     pub fn file(
         &self,
         environment: &str,
         path: &str,
         source: &str,
-        names: &Value,
+        variables: &Value,
     ) -> Result<String, Error> {
-        let mut all = self.names(environment, self.pillar());
-        all.extend(pairs(names));
-        Ok(self.render(environment, "jinja_env", path, source, all)?.text)
+        let mut all_variables = self.names(environment, self.pillar());
+        all_variables.extend(pairs(variables));
+        Ok(self.render(environment, "jinja_env", path, source, all_variables)?.text)
     }
 
-    /// Whether [`Renderer::call`] answers this execution function.
+    /// Returns whether [`Renderer::call`] implements this execution function.
     pub fn has(function: &str) -> bool {
         functions::named(function).is_some()
     }
 
-    /// Runs an execution function that needs only tree, grains, pillar and options; `None` for any
-    /// other.
+    /// Runs a built-in execution function, which needs only the tree, grains, pillar and options.
+    ///
+    /// Returns `None` if the function is not built in, and `Some(Err(_))` if it fails.
     pub fn call(&self, environment: &str, call: &Invocation) -> Option<Result<Value, Error>> {
         let function = functions::named(&call.function)?;
-        let by_place = call.arguments.iter().map(|value| from_json(value, false)).collect();
-        let by_name = call
+        let positional = call.arguments.iter().map(|value| from_json(value, false)).collect();
+        let keywords = call
             .keywords
             .iter()
             .map(|(name, value)| (name.clone(), from_json(value, false)))
             .collect();
         let scope = functions::Scope { renderer: self, environment, function: &call.function };
         Some(
-            function(&scope, &Arguments::new(by_place, by_name))
+            function(&scope, &Arguments::new(positional, keywords))
                 .map_err(|error| environment::from_jinja(&error)),
         )
     }
 
-    /// From now on, refuses a document in which a printed grain, or a value that the minion put
-    /// into the mine, is more than one value.
+    /// Enables the check for YAML injection by the minion.
+    ///
+    /// From now on, a document is rejected if a printed grain, or a value that the minion put into
+    /// the mine, expands to more than one YAML value.
     pub(crate) fn distrust_minion(&self) {
         self.0.untrusted.enable();
         self.0.untrusted.add(&self.0.minion.grains);
     }
 
-    /// An option of the minion; undefined if it is not set.
+    /// Returns the minion's configuration option `name`, or undefined if it is not set.
     pub(crate) fn option(&self, name: &str) -> Value {
         get(&self.0.minion.options, name).unwrap_or_default()
     }
 
+    /// Returns a matcher that tests the targets of top files against this renderer's minion.
     pub(crate) fn matcher(&self) -> Matcher<'_> {
         let Minion { grains, pillar, .. } = &self.0.minion;
         Matcher {
@@ -345,42 +391,50 @@ impl Renderer {
         }
     }
 
-    /// The SLS that a pattern at `place` means.
+    /// Returns the names of the SLS files that match the glob `pattern`, or the pattern itself if
+    /// none does. Errors are reported at `location`.
     pub(crate) fn expand(
         &self,
         environment: &str,
         pattern: &str,
-        place: &Place,
+        location: &Place,
     ) -> Result<Vec<String>, Error> {
-        self.tree().expand(environment, pattern).map_err(|error| place.refuse(error.to_string()))
+        self.tree().expand(environment, pattern).map_err(|error| location.refuse(error.to_string()))
     }
 
+    /// Renders the template `source` with the variables that Salt gives to an SLS file.
+    /// `extra_variables` is a map that adds to them or overrides them.
     fn as_sls(
         &self,
         environment: &str,
         sls: &str,
         path: &str,
         source: &str,
-        given: &Value,
+        extra_variables: &Value,
     ) -> Result<Rendered, Error> {
-        let mut names = self.names(environment, &self.0.pillar_of_sls);
-        names.extend([("sls".into(), sls.into()), ("proxy".into(), map_of::<&str>([]))]);
+        let mut variables = self.names(environment, &self.0.pillar_of_sls);
+        variables.extend([("sls".into(), sls.into()), ("proxy".into(), map_of::<&str>([]))]);
 
+        // Salt provides the file's directory in several spellings, such as `a/b` and `a.b`.
         if !path.is_empty() {
             let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
             let spellings =
                 [("slspath", "/"), ("slsdotpath", "."), ("slscolonpath", ":"), ("sls_path", "_")];
-            names
-                .extend(spellings.map(|(name, sign)| (name.into(), dir.replace('/', sign).into())));
-            names.extend(
+            variables.extend(
+                spellings
+                    .map(|(name, separator)| (name.into(), dir.replace('/', separator).into())),
+            );
+            variables.extend(
                 environment::own_place(path).map(|(name, value)| (name.into(), value.into())),
             );
         }
 
-        names.extend(pairs(given));
-        self.render(environment, "jinja_sls_env", path, source, names)
+        variables.extend(pairs(extra_variables));
+        self.render(environment, "jinja_sls_env", path, source, variables)
     }
 
+    /// Returns the variables that every template gets: `salt`, `grains`, `pillar`, `opts` and
+    /// `saltenv`.
     fn names(&self, environment: &str, pillar: &Value) -> Variables {
         Vec::from([
             ("salt".into(), salt::Salt::value(self, environment)),
@@ -391,54 +445,61 @@ impl Renderer {
         ])
     }
 
-    /// `syntax` names the option with Jinja's settings; a first line `#jinja2: {…}` goes before it.
+    /// Renders the Jinja template `source`, which is at `path`, with `variables`.
+    ///
+    /// `settings_option` names the configuration option that holds Jinja's settings. A first line
+    /// `#jinja2: {…}` in the template takes precedence over that option.
     fn render(
         &self,
         environment: &str,
-        syntax: &str,
+        settings_option: &str,
         path: &str,
         source: &str,
-        names: Variables,
+        variables: Variables,
     ) -> Result<Rendered, Error> {
         let source: Cow<'_, str> =
             if source.contains('\r') { source.replace("\r\n", "\n").into() } else { source.into() };
         let path = if path.is_empty() { "(text)" } else { path };
-        let at = |line| Place { file: path.into(), line };
-        let own = source
+        let at_line = |line| Place { file: path.into(), line };
+
+        // Choose Jinja's settings, from the template's first line or else from the option.
+        let inline_settings = source
             .lines()
             .next()
             .and_then(|line| data::load(line.strip_prefix("#jinja2:")?, false).ok());
-        let syntax = own.unwrap_or_else(|| self.option(syntax));
+        let jinja_options = inline_settings.unwrap_or_else(|| self.option(settings_option));
         let settings =
-            Settings::new(environment, &syntax, self.option("allow_undefined").is_true());
+            Settings::new(environment, &jinja_options, self.option("allow_undefined").is_true());
 
-        let jinja = self.environment(settings.map_err(|cause| at(1).refuse(cause))?);
-        let kept =
+        // Use the cached template if possible. Otherwise rewrite the source for minijinja and
+        // compile it.
+        let jinja = self.environment(settings.map_err(|cause| at_line(1).refuse(cause))?);
+        let cached =
             self.0.compiled.keeps(environment, path, &source).then(|| jinja.get_template(path));
         let rewritten;
-        let template = if let Some(Ok(kept)) = kept {
-            Ok(kept)
+        let template = if let Some(Ok(cached)) = cached {
+            Ok(cached)
         } else {
             rewritten =
-                rewrite::rewrite(&source).map_err(|(line, cause)| at(line).refuse(cause))?;
+                rewrite::rewrite(&source).map_err(|(line, cause)| at_line(line).refuse(cause))?;
             jinja.template_from_named_str(path, &rewritten)
         };
 
-        let names = globals::Names { given: names, jinja: Arc::clone(&jinja) };
+        let variables = globals::Names { given: variables, jinja: Arc::clone(&jinja) };
         if RENDERERS.with_borrow(Vec::len) == DEPTH_MAX {
-            return Err(
-                at(1).refuse(format!("templates render each other more than {DEPTH_MAX} deep"))
-            );
+            return Err(at_line(1)
+                .refuse(format!("templates render each other more than {DEPTH_MAX} deep")));
         }
 
+        // Make this renderer available to filters and functions while the template runs.
         RENDERERS.with_borrow_mut(|renderers| renderers.push(self.clone()));
         let rendered =
-            template.and_then(|template| template.render_with_spans(Value::from_object(names)));
+            template.and_then(|template| template.render_with_spans(Value::from_object(variables)));
         RENDERERS.with_borrow_mut(Vec::pop);
         let (mut text, spans) = rendered.map_err(|error| environment::located(&error, path))?;
 
-        // Jinja drops the last line break of every template, and Salt puts that of the outermost
-        // one back.
+        // Jinja drops the final line break of every template, and Salt restores it for the
+        // outermost template.
         if source.ends_with('\n') {
             text.push('\n');
         }
@@ -446,6 +507,7 @@ impl Renderer {
         Ok(Rendered::new(path, text, spans))
     }
 
+    /// Returns the minijinja environment for `settings`, building and caching it on first use.
     fn environment(&self, settings: Settings) -> Arc<Environment<'static>> {
         let mut environments = self.0.compiled.environments.lock();
         let build = |settings: &Settings| Arc::new(settings.build(self.0.compiled.tree.clone()));
@@ -453,8 +515,9 @@ impl Renderer {
     }
 }
 
-/// Salt's words for an SLS that is asked for at `place` and does not exist.
-pub(crate) fn missing_sls(environment: &str, sls: &str, place: &Place) -> Error {
+/// Creates the error, in Salt's wording, for an SLS that is requested at `location` and does not
+/// exist.
+pub(crate) fn missing_sls(environment: &str, sls: &str, location: &Place) -> Error {
     let message = format!("No matching sls found for '{sls}' in env '{environment}'");
-    Error::new(ErrorKind::MissingSls, message).at(place)
+    Error::new(ErrorKind::MissingSls, message).at(location)
 }

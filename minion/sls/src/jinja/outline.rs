@@ -1,13 +1,15 @@
-//! Keeps what an expression prints from adding to the includes or the top file of a pillar, and a
-//! grain from adding to any key.
+//! Prevents YAML injection into a pillar by the values that templates print.
 //!
-//! A printed grain is YAML that a minion wrote: `x\ninclude: [db]` would fetch the files of others.
-//! The *outline* of a document is its text with a placeholder for each such output, and so has the
-//! structure that the author wrote. The data has to fit it. For includes and top files every
-//! expression gets a placeholder. For all other keys only the [`Untrusted`] texts do.
+//! A printed grain is YAML that a minion wrote. For example, the value `x\ninclude: [db]` would
+//! fetch the pillar files of other minions.
 //!
-//! **Caveats.** Where the author lets an expression name an SLS, it may name any.
-//! [`crate::pillar::exposed`] finds those places.
+//! The *outline* of a document is its rendered text with a placeholder instead of each printed
+//! value, so it has the structure that the author wrote. The document's real data must match that
+//! structure. For includes and top files, the output of every expression gets a placeholder. For
+//! all other keys, only the [`UntrustedStrings`] do, which are those that the minion controls.
+//!
+//! **Caveats.** If the author lets an expression name an SLS, the expression can name any SLS.
+//! [`crate::pillar::find_exposures`] finds such lines.
 
 use super::untrusted::Untrusted;
 use super::{Document, current_renderer};
@@ -18,22 +20,26 @@ use std::ops::Range;
 
 const INCLUDE: &str = "include";
 
-/// Begins a placeholder. Its [`Stands`] follows, then a number so that keys stay distinct, and an
-/// underscore.
+/// The prefix of a placeholder in an outline. It is followed by the letter of the placeholder's
+/// kind, a number that keeps map keys distinct, and an underscore.
 const PLACEHOLDER: &str = "__printed";
 
+/// The error message for a value from the minion that changes the structure of a document.
 const MORE_THAN_A_VALUE: &str = "a printed grain or mine value changes the structure of the YAML: \
                                  print it with `| json`, or with `| load_yaml | \
                                  json` if it is meant to hold a list or map";
 
-/// What a placeholder may stand for where it is a whole value.
+/// The kind of data that a placeholder may represent when it makes up an entire YAML value.
 #[derive(Clone, Copy)]
 enum Stands {
+    /// Any value, including a list or a map.
     ForAnything,
+    /// Only a scalar.
     ForScalar,
 }
 
 impl Stands {
+    /// Returns the letter that identifies this kind within a placeholder.
     fn letter(self) -> char {
         match self {
             Self::ForAnything => 'a',
@@ -41,33 +47,41 @@ impl Stands {
         }
     }
 
+    /// Returns the text of a placeholder of this kind. `number` must be unique within the document.
     fn placeholder(self, number: usize) -> String {
         format!("{PLACEHOLDER}{}{number}_", self.letter())
     }
 }
 
-/// A part of a text that the outline has a placeholder for.
+/// A byte range of a rendered text that is replaced by a placeholder in the text's outline, with
+/// the kind of that placeholder.
 type Gap = (Range<usize>, Stands);
 
-/// Refuses `data`, which a template has read from `text`, if an untrusted part of that text is more
-/// than one value.
+/// Checks for YAML injection in `data`, which a template has parsed from `text` with a filter such
+/// as `load_yaml`.
+///
+/// Fails if a part of `text` that the minion controls became more than one value.
 pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Error> {
     let Some(renderer) = current_renderer() else { return Ok(()) };
     let untrusted = &renderer.0.untrusted;
+
+    // The JSON serializer has quoted everything in this text.
     if untrusted.is_serialized(text.trim()) {
         return Ok(());
     }
 
+    // The minion's part of this text can no longer be located, so only a scalar is safe.
     if untrusted.is_mixed(text) && data.as_object().is_some() {
         return Err(error(MORE_THAN_A_VALUE));
     }
 
-    // A template that loads a grain as a whole wants its structure. The texts within that are still
-    // the minion's.
+    // A template that parses an entire grain wants the grain's structure. The strings in that
+    // structure still come from the minion.
     if untrusted.contains(text) || untrusted.contains(text.trim()) {
         untrusted.add(data);
     }
 
+    // Otherwise the data must have the same structure as with placeholders for the minion's parts.
     let gaps: Vec<Gap> =
         untrusted.find_parts(text).into_iter().map(|part| (part, Stands::ForScalar)).collect();
     let outline = fitting_outline(text, &gaps, data).ok_or_else(|| error(MORE_THAN_A_VALUE))?;
@@ -75,10 +89,10 @@ pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Er
     Ok(())
 }
 
-/// Notes the scalars of `data` that stand where `outline` has a placeholder.
+/// Marks as untrusted the scalars of `data` at the positions where `outline` has a placeholder.
 ///
-/// Reading has undone their quotes and escapes, so they may be texts that are not noted yet. A
-/// template can print them again.
+/// Parsing has removed their quotes and escapes, so they may differ from the strings that are
+/// already marked. A template could print them again.
 fn distrust_printed_values(outline: &Value, data: &Value, untrusted: &Untrusted) {
     if outline.as_str().is_some_and(|text| text.contains(PLACEHOLDER)) {
         if data.as_object().is_none() {
@@ -96,37 +110,40 @@ fn distrust_printed_values(outline: &Value, data: &Value, untrusted: &Untrusted)
     }
 }
 
-/// Reads `text` with a placeholder in each gap. Returns the result if `data`, which was read from
-/// `text` itself, has that structure.
+/// Parses `text` with a placeholder in each of `gaps`, which gives the structure that the author
+/// wrote. Returns this outline if `data`, parsed from the unchanged text, has the same structure,
+/// and `None` otherwise.
 ///
-/// Without gaps there is nothing to compare, and the result is undefined.
+/// Without gaps there is nothing to compare, and the result is an undefined value.
 fn fitting_outline(text: &str, gaps: &[Gap], data: &Value) -> Option<Value> {
     if gaps.is_empty() {
         return Some(Value::UNDEFINED);
     }
 
     let mut outline = String::new();
-    let mut done = 0;
-    for (gap, stands) in gaps {
-        outline += &text[done..gap.start];
-        outline += &stands.placeholder(gap.start);
-        done = gap.end;
+    let mut copied_to = 0;
+    for (gap, kind) in gaps {
+        outline += &text[copied_to..gap.start];
+        outline += &kind.placeholder(gap.start);
+        copied_to = gap.end;
     }
 
-    outline += &text[done..];
+    outline += &text[copied_to..];
     if has_alias(text, gaps, &outline) {
         return None;
     }
 
-    // A document of comments alone is an empty map.
+    // A document that has only comments parses as none here, but its data is an empty map.
     load(&outline, false)
         .ok()
         .filter(|written| fits(written, data) || (written.is_none() && !data.is_true()))
 }
 
-/// Returns whether a gap of `text` names an anchor of `outline`.
+/// Returns whether one of the untrusted `gaps` in `text` contains a YAML alias for an anchor that
+/// `outline` defines.
 ///
-/// An alias is one value, but it may be one that a template loads and does not give to this minion.
+/// An alias is a single value, so it leaves the structure intact. But it could refer to a value
+/// that the template loads and does not give to this minion.
 fn has_alias(text: &str, gaps: &[Gap], outline: &str) -> bool {
     fn name_at_start(rest: &str) -> &str {
         rest.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '-')
@@ -136,16 +153,18 @@ fn has_alias(text: &str, gaps: &[Gap], outline: &str) -> bool {
 
     let anchors: HashSet<&str> =
         outline.split('&').skip(1).map(name_at_start).filter(|name| !name.is_empty()).collect();
-    gaps.iter().filter(|(_, stands)| matches!(stands, Stands::ForScalar)).any(|(gap, _)| {
+    gaps.iter().filter(|(_, kind)| matches!(kind, Stands::ForScalar)).any(|(gap, _)| {
         let mut stars = text[gap.clone()].match_indices('*');
-        stars.any(|(at, _)| anchors.contains(name_at_start(&text[gap.start + at + 1..])))
+        stars.any(|(offset, _)| anchors.contains(name_at_start(&text[gap.start + offset + 1..])))
     })
 }
 
 impl Document {
-    /// Refuses a document in which an untrusted text adds, removes or changes anything but the one
-    /// value that it is printed into.
+    /// Checks for YAML injection by the minion. Fails if an untrusted string adds, removes or
+    /// changes anything except the one value that it is printed into.
     pub(super) fn check_untrusted(&self, untrusted: &Untrusted) -> Result<(), Error> {
+        // Find the untrusted strings in the output of each expression. Serialized JSON is safely
+        // quoted, so it may be a list or a map.
         let (text, printed) = self.printed();
         let mut gaps: Vec<Gap> = Vec::new();
         for span in printed {
@@ -165,20 +184,21 @@ impl Document {
             return Ok(());
         }
 
-        // Each try parses the text again, so only the first gaps are tried in the search for the
-        // line to name.
+        // Find the gap that causes the mismatch, to name its line in the error. Each attempt parses
+        // the text again, so only the first few gaps are tried.
         let is_harmless_alone =
             |gap: &&Gap| fitting_outline(text, std::slice::from_ref(*gap), &self.data).is_some();
         let culprit = gaps.iter().take(16).find(|gap| !is_harmless_alone(gap)).or(gaps.first());
         Err(self.place_of_byte(culprit.map_or(0, |(gap, _)| gap.start)).refuse(MORE_THAN_A_VALUE))
     }
 
-    /// Refuses includes that the author did not write.
+    /// Fails if a printed expression has added entries to `include` that the author did not write.
     pub(crate) fn check_includes(&self) -> Result<(), Error> {
         let Some(includes) = get(&self.data, INCLUDE) else { return Ok(()) };
         let Some(outline) = self.outline() else { return Ok(()) };
 
-        // The rest of the file need not be YAML without what was printed there.
+        // Try the `include` section alone first, because the rest of the file may not be valid YAML
+        // without its printed values.
         let section =
             outline.split_inclusive('\n').collect::<Vec<_>>()[include_lines(&outline)].concat();
         let written =
@@ -193,7 +213,8 @@ impl Document {
         ))
     }
 
-    /// Refuses a top file with targets or entries that the author did not write.
+    /// Fails if a printed expression has added targets or entries to this top file that the author
+    /// did not write.
     pub(crate) fn check_targets(&self) -> Result<(), Error> {
         let Some(outline) = self.outline() else { return Ok(()) };
         if !self.data.is_true()
@@ -208,12 +229,15 @@ impl Document {
         ))
     }
 
-    /// `None` if it is the text itself. Output that has its lines to itself, as that of a macro, is
-    /// no value and is left out, unless it is one line of JSON or flow YAML below a key.
+    /// Returns the rendered text with a placeholder for the output of each expression that could
+    /// affect the structure. Returns `None` if there is no such output.
+    ///
+    /// Output on lines of its own, such as that of a macro, is not a value and is dropped. The
+    /// exception is one line of JSON or flow-style YAML below a key, which gets a placeholder.
     fn outline(&self) -> Option<String> {
         let (text, printed) = self.printed();
         let mut outline = String::new();
-        let mut done = 0;
+        let mut copied_to = 0;
         for Range { start, end } in printed.filter(|range| !is_harmless(&text[range.clone()])) {
             let before = text[..start].trim_end_matches(' ');
             let after = text[end..].trim_start_matches(' ');
@@ -221,36 +245,39 @@ impl Document {
                 && (after.is_empty() || after.starts_with('\n'));
             let is_flow =
                 text[start..end].starts_with(['[', '{']) && !text[start..end].contains('\n');
-            outline += &text[done..start];
+            outline += &text[copied_to..start];
             if !is_block || (is_flow && before.trim_end().ends_with(':')) {
                 outline += &Stands::ForAnything.placeholder(start);
             }
-            done = end;
+            copied_to = end;
         }
 
-        (done > 0).then(|| outline + &text[done..])
+        (copied_to > 0).then(|| outline + &text[copied_to..])
     }
 }
 
-/// The lines of the key `include` and its entries, from 0, in YAML or in a template of it.
+/// Returns the range of line numbers, counted from 0, of the top-level key `include` and its
+/// entries. `text` may be YAML or a template of YAML. The range is empty if there is no such key.
 pub(crate) fn include_lines(text: &str) -> Range<usize> {
     let Some(first) = text.lines().position(|line| line.starts_with("include:")) else {
         return 0..0;
     };
-    let goes_on = |line: &&str| {
+    let continues_section = |line: &&str| {
         line.is_empty() || line.starts_with([' ', '-', '#']) || line.starts_with("{%")
     };
-    first..first + 1 + text.lines().skip(first + 1).take_while(goes_on).count()
+    first..first + 1 + text.lines().skip(first + 1).take_while(continues_section).count()
 }
 
-/// Whether it is blank, or a word that has no syntax of YAML and cannot help to spell the key.
+/// Returns whether the output of an expression cannot affect a document's structure. This holds for
+/// spaces, and for a word that has no YAML syntax and is not a part of the word `include`.
 fn is_harmless(printed: &str) -> bool {
     let is_word = printed.starts_with(|c: char| c.is_ascii_alphanumeric())
         && printed.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-/".contains(&byte));
     printed.bytes().all(|byte| byte == b' ') || (is_word && !INCLUDE.contains(printed))
 }
 
-/// Whether `data` is what was `written`, with one value or a part of one for each placeholder.
+/// Returns whether `data` has the structure of the outline `written`, which is the document as its
+/// author wrote it. Each placeholder in the outline may match one value or a part of one.
 fn fits(written: &Value, data: &Value) -> bool {
     if let Some(pattern) = written.as_str().filter(|text| text.contains(PLACEHOLDER)) {
         return fits_pattern(pattern, data);
@@ -258,12 +285,13 @@ fn fits(written: &Value, data: &Value) -> bool {
 
     match (written.kind(), data.kind()) {
         _ if written.len() != data.len() => false,
-        (ValueKind::Map, ValueKind::Map) => pairs(written)
-            .iter()
-            .zip(pairs(data))
-            .all(|((key, value), (own_key, own))| fits(key, &own_key) && fits(value, &own)),
+        (ValueKind::Map, ValueKind::Map) => {
+            pairs(written).iter().zip(pairs(data)).all(|((key, value), (actual_key, actual))| {
+                fits(key, &actual_key) && fits(value, &actual)
+            })
+        }
         (ValueKind::Seq, ValueKind::Seq) => {
-            items(written).iter().zip(items(data)).all(|(item, own)| fits(item, &own))
+            items(written).iter().zip(items(data)).all(|(item, actual)| fits(item, &actual))
         }
         // `.nan` is not equal to itself.
         (ValueKind::Number, ValueKind::Number) => text(written) == text(data),
@@ -271,13 +299,17 @@ fn fits(written: &Value, data: &Value) -> bool {
     }
 }
 
-/// Returns whether `data` has all that the author wrote around the placeholders of `pattern`, in
-/// order.
+/// Returns whether `data` matches `pattern`, an outline string that contains placeholders. The text
+/// around the placeholders must occur in `data` in the same order.
 fn fits_pattern(pattern: &str, data: &Value) -> bool {
+    // Split the pattern into its leading text and, for each placeholder, its name and the text
+    // after it.
     let mut pieces = pattern.split(PLACEHOLDER);
     let first = pieces.next().unwrap_or_default();
     let placeholders: Vec<(&str, &str)> =
         pieces.map(|piece| piece.split_once('_').unwrap_or((piece, ""))).collect();
+
+    // Only a lone placeholder that allows any value may match a list or a map.
     if let ("", [(name, "")]) = (first, &placeholders[..])
         && name.starts_with(Stands::ForAnything.letter())
     {
@@ -287,7 +319,7 @@ fn fits_pattern(pattern: &str, data: &Value) -> bool {
         return false;
     }
 
-    // YAML folds and trims the white space around what was printed.
+    // Ignore whitespace, because YAML folds and trims it around the printed text.
     let compact = |text: &str| text.split_whitespace().collect::<String>();
     let actual = compact(&text(data));
     let mut written = placeholders.iter().map(|(_, after)| compact(after));

@@ -1,9 +1,10 @@
-//! Tells the PGP messages that an author wrote from those that a minion made a template print.
+//! Distinguishes the PGP messages that an author wrote from those that a minion made a template
+//! print.
 //!
-//! A master that decrypted whatever a grain or mine value holds would open every ciphertext of the
-//! tree for any minion. So while a file with gpg is rendered, each message in the files that it
-//! reads carries a keyed hash of itself behind its first line. That tag survives imports, macros
-//! and quoting, and a minion cannot compute it.
+//! If a master decrypted any message in a grain or mine value, any minion could have it decrypt
+//! every ciphertext of the tree. So while a file with the `gpg` renderer is rendered, each message
+//! in the files that it reads gets a tag after its BEGIN line. The tag is a keyed hash of the
+//! message. It survives imports, macros and quoting, and a minion cannot compute it.
 
 use super::encrypted::{PGP_BEGIN, PGP_END};
 use super::{Compiled, Inner, Renderer};
@@ -12,17 +13,19 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::{Arc, LazyLock};
 
-/// The key of SipHash, which never leaves this process.
+/// The random SipHash key for the tags of PGP messages. The key never leaves this process.
 static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
-/// Hexadecimal digits of a tag.
+/// The length of a message's tag in hexadecimal digits.
 const TAG_DIGITS: usize = 16;
 
-/// A tree whose messages have their tags.
+/// A view of a tree in which each PGP message has a tag, which proves that the message comes from
+/// the tree.
 struct Tagged(Arc<dyn Tree>);
 
 impl Renderer {
-    /// This renderer, with the same data of the minion, over tagged files.
+    /// Returns a renderer that shares this renderer's minion data, but reads the tree's files with
+    /// their PGP messages tagged.
     pub(super) fn tagging(&self) -> Self {
         let Inner { tree, host, minion, pillar_of_sls, compiled, untrusted } = &*self.0;
         let compiled = compiled
@@ -39,7 +42,8 @@ impl Renderer {
     }
 }
 
-/// `source` with a tag in each message that has none yet.
+/// Returns `source` with a tag (a keyed hash) inserted into each PGP message that does not have a
+/// valid one yet.
 pub(super) fn tagged(source: &str) -> String {
     let mut pieces = source.split(PGP_BEGIN);
     let mut text = pieces.next().unwrap_or_default().to_owned();
@@ -51,7 +55,8 @@ pub(super) fn tagged(source: &str) -> String {
     text
 }
 
-/// The body of a message without its tag; `None` if it has none, or that of another message.
+/// Verifies the tag at the start of a PGP message's body, and returns the body without it. Returns
+/// `None` if the tag is missing or belongs to another message.
 pub(super) fn verified(tagged: &str) -> Option<&str> {
     tagged
         .split_at_checked(TAG_DIGITS)
@@ -59,7 +64,8 @@ pub(super) fn verified(tagged: &str) -> Option<&str> {
         .map(|(_, body)| body)
 }
 
-/// Covers the characters of base64, which neither quoting nor indenting changes.
+/// Computes the tag of a PGP message's body. The hash covers only the Base64 characters, which
+/// neither quoting nor indenting changes.
 fn tag(body: &str) -> String {
     let mut content = body.replace("\\n", "").replace("\\r", "");
     content.retain(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '/'));

@@ -1,39 +1,54 @@
-//! Turns the Jinja that Salt accepts into the Jinja that minijinja accepts.
+//! Rewrites the Jinja that Salt accepts into Jinja that minijinja accepts.
 //!
-//! Works on the tokens of one tag at a time and keeps every line break, so that errors name the
-//! right line. What it changes:
+//! The rewrite works on the tokens of one tag at a time. It keeps every line break, so that errors
+//! name the right line. It makes these changes:
 //!
-//! | Salt | here |
-//! |---|---|
-//! | `[…]`, `{…}` and the value of `set` | wrapped, so that templates can change them |
-//! | `import_yaml`, `load_yaml … endload` and their kin | an import or a `set` block, and a call that reads its text |
-//! | `from x import y` without context | marked, because such a template knows its own place instead of its importer's |
-//! | `do x` | `set`: minijinja's own takes calls only |
-//! | `'…' % x`, `'a' 'b'`, `for x in a, b`, `x['get'](…)` | a filter, `~`, brackets, a method |
-//! | `x[a:b]` | a method, so that a slice of a secret is noticed |
-//! | macros that read `varargs` or `kwargs` | two more parameters, and a wrapper that fills them |
+//! - `[…]`, `{…}` and the value of `set` are wrapped in a call that makes them mutable.
+//! - `import_yaml`, `load_yaml … endload` and similar tags become an import or a `set` block,
+//!   followed by a call that parses the text.
+//! - The template name in an import without context is marked, because such a template must see
+//!   its own location instead of its importer's.
+//! - `do x` becomes `set`, because minijinja's `do` accepts only calls.
+//! - `'…' % x` becomes a filter, `'a' 'b'` gets a `~`, `for x in a, b` gets brackets, and
+//!   `x['get'](…)` becomes a method call.
+//! - `x[a:b]` becomes a method call, so that slices of secrets can be tracked.
+//! - A macro that uses `varargs` or `kwargs` gets two more parameters and a wrapper that fills
+//!   them.
 
 use std::fmt::Write;
 
-/// Names that a rewritten template calls. No template of the world uses them by accident.
+/// The helper function that makes a list or map mutable. Like the other helpers that rewritten
+/// templates call, it has a name that no real template uses by accident.
 pub(super) const CHANGEABLE: &str = "__changeable";
+/// The helper function that checks the iterable of a `for` loop.
 pub(super) const ITERABLE: &str = "__iterable";
+/// The helper function that rejects an assignment that would make a namespace contain itself.
 pub(super) const ACYCLIC: &str = "__acyclic";
+/// The helper function that parses text for tags such as `import_yaml` and `load_json`.
 pub(super) const LOAD: &str = "__load";
+/// The helper filter that implements Python's `%` operator.
 pub(super) const PERCENT: &str = "__percent";
+/// The helper function that marks a template name as imported without context.
 pub(super) const ISOLATED: &str = "__isolated";
+/// The helper function that wraps a macro that uses `varargs` or `kwargs`.
 pub(super) const VARIADIC: &str = "__variadic";
+/// The helper method that implements slices.
 pub(super) const SLICE: &str = "__slice";
 
-/// Ends the name of a template that is imported without context.
+/// The suffix that marks the name of a template that is imported without context.
 pub(super) const ISOLATED_MARK: char = '#';
 
-/// Most tokens of a tag, and most `elif` of a template. minijinja may recurse for each, and a stack
-/// overflow would end a master.
+/// The maximum number of tokens in one tag. minijinja may recurse once for each token, and a stack
+/// overflow would crash a master.
 const TOKENS_MAX: usize = 50_000;
+/// The maximum number of `elif` branches in one template. minijinja may recurse once for each
+/// branch, and a stack overflow would crash a master.
 const BRANCHES_MAX: usize = 5_000;
 
-/// A template for minijinja, or the line and the reason why there can be none.
+/// Rewrites a Salt template into one that minijinja accepts.
+///
+/// Fails with a line number and a reason if a tag is malformed or the template exceeds a size
+/// limit.
 pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
     if source.matches("elif").count() > BRANCHES_MAX {
         return Err((
@@ -42,38 +57,43 @@ pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
         ));
     }
 
+    // Copy the plain text, and rewrite whatever begins at each opening brace.
     let mut out = String::with_capacity(source.len() * 2);
-    let mut endings = Vec::new();
-    let mut done = 0;
-    while let Some(start) = source[done..].find('{').map(|distance| done + distance) {
-        out.push_str(&source[done..start]);
+    let mut closing_tags = Vec::new();
+    let mut copied_to = 0;
+    while let Some(start) = source[copied_to..].find('{').map(|distance| copied_to + distance) {
+        out.push_str(&source[copied_to..start]);
         let line = || source[..start].matches('\n').count() + 1;
-        done = start
-            + piece(&source[start..], &mut out, &mut endings).map_err(|cause| (line(), cause))?;
+        copied_to = start
+            + piece(&source[start..], &mut out, &mut closing_tags)
+                .map_err(|cause| (line(), cause))?;
     }
 
-    Ok(out + &source[done..])
+    Ok(out + &source[copied_to..])
 }
 
-/// Writes what begins with the brace at the start of `source`, and tells its length there.
-fn piece(source: &str, out: &mut String, endings: &mut Vec<String>) -> Result<usize, String> {
-    let verbatim = match source.get(..2) {
+/// Rewrites the tag at the start of `source` and appends it to `out`. Comments, `raw` blocks and a
+/// lone brace are copied unchanged. Returns the number of source bytes consumed.
+///
+/// `closing_tags` is the stack of texts that will close the open macros and load blocks.
+fn piece(source: &str, out: &mut String, closing_tags: &mut Vec<String>) -> Result<usize, String> {
+    let verbatim_len = match source.get(..2) {
         Some("{#") => source.find("#}").ok_or("a comment has no end")? + 2,
         Some("{{") => {
             let tag = Tag::read(source, "}}")?;
             let value = expression(&tag.tokens);
-            out.push_str(&tag.with(&if position(&tag.tokens, ",").is_some() {
-                format!("({value})")
-            } else {
-                value
-            }));
+
+            // Jinja reads `{{ a, b }}` as a tuple, for which minijinja needs brackets.
+            let is_tuple = position(&tag.tokens, ",").is_some();
+            let inside = if is_tuple { format!("({value})") } else { value };
+            out.push_str(&tag.with(&inside));
             return Ok(tag.whole.len());
         }
         Some("{%") => {
             let tag = Tag::read(source, "%}")?;
             let length = tag.whole.len();
             if tag.word() != "raw" {
-                out.push_str(&tag.rewritten(&source[length..], endings)?);
+                out.push_str(&tag.rewritten(&source[length..], closing_tags)?);
                 return Ok(length);
             }
             length + end_of_raw(&source[length..]).ok_or("raw has no end")?
@@ -81,10 +101,12 @@ fn piece(source: &str, out: &mut String, endings: &mut Vec<String>) -> Result<us
         _ => 1,
     };
 
-    out.push_str(&source[..verbatim]);
-    Ok(verbatim)
+    out.push_str(&source[..verbatim_len]);
+    Ok(verbatim_len)
 }
 
+/// Returns the offset just after the first `{% endraw %}` tag in `text`, or `None` if there is
+/// none.
 fn end_of_raw(text: &str) -> Option<usize> {
     let mut from = 0;
     loop {
@@ -98,47 +120,58 @@ fn end_of_raw(text: &str) -> Option<usize> {
     }
 }
 
+/// The kind of a token in a Jinja tag.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Kind {
+    /// A string literal, including its quotes.
     Text,
     Name,
     Number,
+    /// An operator, a bracket or other punctuation.
     Sign,
 }
 
+/// One token of a Jinja tag.
 #[derive(Clone, Copy, Debug)]
 struct Token<'a> {
     kind: Kind,
     text: &'a str,
-    /// The white space before it.
+    /// The whitespace before the token.
     space: &'a str,
 }
 
+/// One Jinja tag, `{% … %}` or `{{ … }}`, split into tokens.
 struct Tag<'a> {
-    /// `{%` or `{{`, with the sign that controls white space.
+    /// The opening delimiter `{%` or `{{`, including any `-` or `+` that controls whitespace.
     open: &'a str,
     tokens: Vec<Token<'a>>,
+    /// The closing delimiter, including any `-` or `+` that controls whitespace.
     close: &'a str,
+    /// The complete source text of the tag.
     whole: &'a str,
 }
 
 impl<'a> Tag<'a> {
+    /// Splits the tag at the start of `source` into tokens, up to the closing delimiter `end`.
+    /// Fails if the tag or a string in it is not closed, or if the tag has too many tokens.
     fn read(source: &'a str, end: &str) -> Result<Self, String> {
-        let open = if source[2..].starts_with(['-', '+']) { 3 } else { 2 };
+        let open_len = if source[2..].starts_with(['-', '+']) { 3 } else { 2 };
         let mut tokens = Vec::new();
-        let mut at = open;
+        let mut offset = open_len;
         let mut depth = 0;
         loop {
-            let start = at + source[at..].len() - source[at..].trim_start().len();
-            let space = &source[at..start];
+            let start = offset + source[offset..].len() - source[offset..].trim_start().len();
+            let space = &source[offset..start];
             let rest = &source[start..];
             let first = rest.chars().next().ok_or("a tag has no end")?;
 
-            let signed = rest.starts_with(['-', '+']) && rest[1..].starts_with(end);
-            if depth == 0 && (signed || rest.starts_with(end)) {
-                let close = &rest[..if signed { 3 } else { 2 }];
+            // The closing delimiter counts only outside brackets, because `}}` may also close two
+            // maps.
+            let has_whitespace_control = rest.starts_with(['-', '+']) && rest[1..].starts_with(end);
+            if depth == 0 && (has_whitespace_control || rest.starts_with(end)) {
+                let close = &rest[..if has_whitespace_control { 3 } else { 2 }];
                 return Ok(Self {
-                    open: &source[..open],
+                    open: &source[..open_len],
                     tokens,
                     close,
                     whole: &source[..start + close.len()],
@@ -159,46 +192,59 @@ impl<'a> Tag<'a> {
             }
 
             tokens.push(Token { kind, text: &rest[..length], space });
-            at = start + length;
+            offset = start + length;
         }
     }
 
+    /// Returns the tag's first token, such as `for` or `set`, or an empty string for an empty tag.
     fn word(&self) -> &'a str {
         self.tokens.first().map_or("", |token| token.text)
     }
 
-    /// A tag of as many lines as this one, with this inside.
+    /// Returns the source of this tag with its content replaced by `inside`. Line breaks are added
+    /// so that the tag spans as many lines as before.
     fn with(&self, inside: &str) -> String {
-        let lost = self.whole.matches('\n').count().saturating_sub(inside.matches('\n').count());
-        format!("{} {inside}{} {}", self.open, "\n".repeat(lost), self.close)
+        let missing_breaks =
+            self.whole.matches('\n').count().saturating_sub(inside.matches('\n').count());
+        format!("{} {inside}{} {}", self.open, "\n".repeat(missing_breaks), self.close)
     }
 
-    /// `endings` holds what closes each open macro and load block.
-    fn rewritten(mut self, after: &str, endings: &mut Vec<String>) -> Result<String, String> {
+    /// Returns the minijinja source that replaces this `{% … %}` tag.
+    ///
+    /// `after` is the rest of the template. `closing_tags` is the stack of texts that will close
+    /// the open macros and load blocks.
+    fn rewritten(mut self, after: &str, closing_tags: &mut Vec<String>) -> Result<String, String> {
         self.tokens.pop_if(|last| last.text == ":"); // Jinja ignores a colon at the end
         let tokens = &self.tokens[..];
-        let word = self.word();
-        Ok(match word {
+        let keyword = self.word();
+        Ok(match keyword {
+            // minijinja's `do` accepts only calls, so assign the value to an unused variable.
             "do" => self.with(&format!("set __done = ({})", expression(&tokens[1..]).trim_start())),
+            // Make the assigned value mutable. An assignment to `namespace.field` is also checked
+            // for cycles.
             "set" => match position(tokens, "=") {
-                Some(at) if at + 1 < tokens.len() => {
-                    let value =
-                        format!("{CHANGEABLE}(({}))", expression(&tokens[at + 1..]).trim_start());
-                    let value = match &tokens[..at] {
+                Some(equals) if equals + 1 < tokens.len() => {
+                    let value = format!(
+                        "{CHANGEABLE}(({}))",
+                        expression(&tokens[equals + 1..]).trim_start()
+                    );
+                    let value = match &tokens[..equals] {
                         [_, namespace, Token { text: ".", .. }, _] => {
                             format!("{ACYCLIC}({}, {value})", namespace.text)
                         }
                         _ => value,
                     };
-                    self.with(&format!("{} {value}", plain(&tokens[..=at]).trim_start()))
+                    self.with(&format!("{} {value}", plain(&tokens[..=equals]).trim_start()))
                 }
                 _ => self.with(expression(tokens).trim_start()),
             },
+            // Wrap the iterable, which ends before an `if` or `recursive`, in a call that checks
+            // it.
             "for" => {
                 let from = position(tokens, "in").ok_or("for without in")? + 1;
                 let to = ["if", "recursive"]
                     .iter()
-                    .filter_map(|word| position(&tokens[from..], word))
+                    .filter_map(|keyword| position(&tokens[from..], keyword))
                     .min();
                 let to = to.map_or(tokens.len(), |length| from + length);
                 let values = expression(&tokens[from..to]);
@@ -210,42 +256,45 @@ impl<'a> Tag<'a> {
                 ))
             }
             "from" | "import" => {
-                let names = position(tokens, if word == "from" { "import" } else { "as" })
+                let name_end = position(tokens, if keyword == "from" { "import" } else { "as" })
                     .ok_or("import without a name")?;
-                let template = template_name(&tokens[1..names], has_context(tokens));
-                self.with(&format!("{word} {template}{}", plain(&tokens[names..])))
+                let template = template_name(&tokens[1..name_end], has_context(tokens));
+                self.with(&format!("{keyword} {template}{}", plain(&tokens[name_end..])))
             }
             "import_yaml" | "import_json" | "import_text" => {
-                // A module prints as the text of its template, here as in Jinja2.
-                let names = position(tokens, "as").ok_or("import without a name")?;
-                let name = tokens.get(names + 1).ok_or("import without a name")?.text;
-                let template = template_name(&tokens[1..names], has_context(tokens));
-                let kind = &word["import_".len()..];
+                // Import the template and parse its output. As in Jinja2, an imported module prints
+                // as its rendered text.
+                let name_end = position(tokens, "as").ok_or("import without a name")?;
+                let name = tokens.get(name_end + 1).ok_or("import without a name")?.text;
+                let template = template_name(&tokens[1..name_end], has_context(tokens));
+                let kind = &keyword["import_".len()..];
                 self.with(&format!(
                     "import {template} as __text %}}{{% set {name} = {LOAD}('{kind}', __text ~ '')"
                 ))
             }
+
+            // Capture the block in a variable. The closing tag then parses the captured text.
             "load_yaml" | "load_json" | "load_text" => {
                 let name = tokens.last().map_or("", |token| token.text);
-                endings.push(format!(
+                closing_tags.push(format!(
                     "endset %}}{{% set {name} = {LOAD}('{}', {name})",
-                    &word["load_".len()..]
+                    &keyword["load_".len()..]
                 ));
                 self.with(&format!("set {name}"))
             }
-            "macro" => self.with(&begin_macro(tokens, after, endings)),
-            "endload" | "endmacro" => {
-                self.with(&endings.pop().ok_or_else(|| format!("{word} without a beginning"))?)
-            }
+            "macro" => self.with(&begin_macro(tokens, after, closing_tags)),
+            "endload" | "endmacro" => self
+                .with(&closing_tags.pop().ok_or_else(|| format!("{keyword} without a beginning"))?),
             "include" => {
                 let end = ["ignore", "with", "without"]
                     .iter()
-                    .filter_map(|word| position(tokens, word))
+                    .filter_map(|keyword| position(tokens, keyword))
                     .min();
                 let (name, options) = tokens.split_at(end.unwrap_or(tokens.len()));
                 let name = template_name(&name[1..], position(options, "without").is_none());
 
-                // What the included file sets stays in a scope of its own.
+                // A `with` block keeps the variables that the included file sets out of this
+                // template's scope.
                 self.with(&format!("with %}}{{% include {name}{} %}}{{% endwith", plain(options)))
             }
             _ => self.with(expression(tokens).trim_start()),
@@ -253,25 +302,33 @@ impl<'a> Tag<'a> {
     }
 }
 
-fn begin_macro(tokens: &[Token], after: &str, endings: &mut Vec<String>) -> String {
+/// Returns the rewritten content of a `macro` tag, and pushes the content of its closing tag onto
+/// `closing_tags`. `after` is the rest of the template.
+///
+/// If the body uses `varargs` or `kwargs` without declaring them, they are added as parameters, and
+/// the closing tag wraps the macro in a helper that fills them.
+fn begin_macro(tokens: &[Token], after: &str, closing_tags: &mut Vec<String>) -> String {
     let body = after.split("endmacro").next().unwrap_or_default();
     let special = ["varargs", "kwargs"];
     let variadic = special.iter().any(|name| body.contains(name))
         && !tokens.iter().any(|token| special.contains(&token.text));
     let (true, [_, name, .., last, _]) = (variadic, tokens) else {
-        endings.push("endmacro".into());
+        closing_tags.push("endmacro".into());
         return expression(tokens);
     };
 
-    endings.push(format!("endmacro %}}{{% set {0} = {VARIADIC}({0})", name.text));
+    closing_tags.push(format!("endmacro %}}{{% set {0} = {VARIADIC}({0})", name.text));
     let comma = if ["(", ","].contains(&last.text) { "" } else { ", " };
     format!("{}{comma}varargs=none, kwargs=none)", expression(&tokens[..tokens.len() - 1]))
 }
 
+/// Returns the kind and the length in bytes of the token at the start of `rest`, whose first
+/// character is `first`. Fails if a string literal is not closed.
 fn token(first: char, rest: &str) -> Result<(Kind, usize), String> {
-    let run = |fits: fn(char) -> bool| rest.find(|c| !fits(c)).unwrap_or(rest.len());
+    let prefix_len = |accepts: fn(char) -> bool| rest.find(|c| !accepts(c)).unwrap_or(rest.len());
     Ok(match first {
         '\'' | '"' => {
+            // Find the closing quote, skipping escaped quotes.
             let mut escaped = false;
             let end = rest[1..].find(|c| {
                 let end = c == first && !escaped;
@@ -281,10 +338,12 @@ fn token(first: char, rest: &str) -> Result<(Kind, usize), String> {
             (Kind::Text, end.ok_or("text in quotes has no end")? + 2)
         }
         c if c.is_alphabetic() || c == '_' => {
-            (Kind::Name, run(|c| c.is_alphanumeric() || c == '_'))
+            (Kind::Name, prefix_len(|c| c.is_alphanumeric() || c == '_'))
         }
         c if c.is_ascii_digit() => {
-            let mut length = run(|c| c.is_ascii_alphanumeric() || c == '_');
+            let mut length = prefix_len(|c| c.is_ascii_alphanumeric() || c == '_');
+
+            // A dot belongs to the number only if a digit follows.
             if rest[length..].starts_with('.')
                 && rest[length + 1..].starts_with(|c: char| c.is_ascii_digit())
             {
@@ -304,28 +363,31 @@ fn token(first: char, rest: &str) -> Result<(Kind, usize), String> {
             (Kind::Number, length)
         }
         c => {
-            let double =
-                ["**", "//", "==", "!=", "<=", ">="].iter().any(|sign| rest.starts_with(sign));
-            (Kind::Sign, if double { 2 } else { c.len_utf8() })
+            let is_two_chars = ["**", "//", "==", "!=", "<=", ">="]
+                .iter()
+                .any(|operator| rest.starts_with(operator));
+            (Kind::Sign, if is_two_chars { 2 } else { c.len_utf8() })
         }
     })
 }
 
-/// The tokens as they were.
+/// Returns the original source text of `tokens`.
 fn plain(tokens: &[Token]) -> String {
     tokens.iter().flat_map(|token| [token.space, token.text]).collect()
 }
 
-/// The first place of a word or sign outside of all brackets.
-fn position(tokens: &[Token], wanted: &str) -> Option<usize> {
+/// Returns the index of the first token outside all brackets that is the word or punctuation
+/// `needle`.
+fn position(tokens: &[Token], needle: &str) -> Option<usize> {
     let mut depth = 0;
     tokens.iter().position(|token| {
-        let found = depth == 0 && token.text == wanted && token.kind != Kind::Text;
+        let found = depth == 0 && token.text == needle && token.kind != Kind::Text;
         depth += nesting(token);
         found
     })
 }
 
+/// Returns the change in bracket depth that `token` causes: 1, -1 or 0.
 fn nesting(token: &Token) -> i32 {
     match token.text {
         "(" | "[" | "{" => 1,
@@ -334,83 +396,100 @@ fn nesting(token: &Token) -> i32 {
     }
 }
 
+/// Returns whether an import tag ends in `with context`.
 fn has_context(tokens: &[Token]) -> bool {
     matches!(tokens, [.., with, context] if with.text == "with" && context.text == "context")
 }
 
+/// Rewrites the expression that names an imported template. For an import without context, the name
+/// is wrapped in a helper call that marks it as isolated.
 fn template_name(tokens: &[Token], with_context: bool) -> String {
     if with_context { expression(tokens) } else { format!("{ISOLATED}(({}))", expression(tokens)) }
 }
 
-/// Words after which a value begins. After any other name a bracket is a subscript.
+/// The keywords after which a value begins, so that a following `[` starts a list. After any other
+/// name, `[` starts a subscript.
 const BEFORE_VALUES: [&str; 16] = [
     "in", "not", "and", "or", "if", "else", "elif", "is", "do", "set", "for", "import", "from",
     "include", "extends", "return",
 ];
 
+/// Rewrites the tokens of a Jinja expression into source text for minijinja.
+///
+/// List and map literals are made mutable, slices and `x['name'](…)` become method calls, adjacent
+/// strings are concatenated, and `%` becomes a filter.
 fn expression(tokens: &[Token]) -> String {
     let mut out = String::new();
-    let mut brackets = Vec::new();
-    let mut at = 0;
-    while let Some(token) = tokens.get(at) {
-        let before = at.checked_sub(1).map(|before| &tokens[before]);
-        let after_value = before.is_some_and(|before| match before.kind {
-            Kind::Sign => [")", "]", "}"].contains(&before.text),
+
+    // The text that will close each bracket that is still open.
+    let mut closers = Vec::new();
+    let mut index = 0;
+    while let Some(token) = tokens.get(index) {
+        // A bracket right after a value is a subscript, and any other bracket begins a literal. A
+        // keyword after a dot is an attribute, and thus a value.
+        let previous = index.checked_sub(1).map(|previous| &tokens[previous]);
+        let after_value = previous.is_some_and(|previous| match previous.kind {
+            Kind::Sign => [")", "]", "}"].contains(&previous.text),
             Kind::Name => {
-                !BEFORE_VALUES.contains(&before.text) || at > 1 && tokens[at - 2].text == "."
+                !BEFORE_VALUES.contains(&previous.text)
+                    || index > 1 && tokens[index - 2].text == "."
             }
             _ => true,
         });
 
+        // Keep the whitespace, including line breaks, but turn Unicode spaces into plain ones.
         out.extend(token.space.chars().map(|space| if space.is_ascii() { space } else { ' ' }));
         let mut open = |begin: &str, end| {
             out.push_str(begin);
-            brackets.push(end);
+            closers.push(end);
         };
 
         match (token.kind, token.text) {
             (Kind::Sign, "[") if !after_value => open(&format!("{CHANGEABLE}(["), "])"),
             (Kind::Sign, "{") if !after_value => open(&format!("{CHANGEABLE}({{"), "})"),
-            (Kind::Sign, "[") => match method_name(&tokens[at..]) {
+            (Kind::Sign, "[") => match method_name(&tokens[index..]) {
                 Some(name) => {
                     write!(out, ".{name}").ok();
-                    at += 2;
+                    index += 2;
                 }
-                None => match slice_bounds(&tokens[at + 1..]) {
+                None => match slice_bounds(&tokens[index + 1..]) {
                     Some((bounds, length)) => {
                         write!(out, ".{SLICE}({bounds})").ok();
-                        at += length;
+                        index += length;
                     }
                     None => open("[", "]"),
                 },
             },
             (Kind::Sign, "(") => open("(", ")"),
-            (Kind::Sign, "]" | "}" | ")") => out.push_str(brackets.pop().unwrap_or(token.text)),
-            (Kind::Text, text) if before.is_some_and(|before| before.kind == Kind::Text) => {
+            (Kind::Sign, "]" | "}" | ")") => out.push_str(closers.pop().unwrap_or(token.text)),
+            // Jinja joins adjacent string literals, whereas minijinja needs the operator `~`.
+            (Kind::Text, text) if previous.is_some_and(|previous| previous.kind == Kind::Text) => {
                 write!(out, "~ {text}").ok();
             }
-            // A filter binds tighter than a product, so arithmetic is left alone.
+            // Turn `%` into a filter, so that it can format strings. A filter binds more tightly
+            // than other arithmetic, so keep the operator in an arithmetic expression.
             (Kind::Sign, "%")
-                if before.is_some_and(|before| before.kind == Kind::Text)
+                if previous.is_some_and(|previous| previous.kind == Kind::Text)
                     || !tokens
                         .iter()
                         .any(|token| ["*", "/", "//", "**", "-"].contains(&token.text)) =>
             {
-                let end = end_of_operand(tokens, at + 1);
-                write!(out, "|{PERCENT}({})", expression(&tokens[at + 1..end])).ok();
-                at = end;
+                let end = end_of_operand(tokens, index + 1);
+                write!(out, "|{PERCENT}({})", expression(&tokens[index + 1..end])).ok();
+                index = end;
                 continue;
             }
             (_, text) => out.push_str(text),
         }
 
-        at += 1;
+        index += 1;
     }
 
     out
 }
 
-/// If `tokens` begin with the rest of a slice, `a:b]`: its bounds as arguments, and its length.
+/// Parses the rest of a slice, such as `a:b]`, at the start of `tokens`. Returns its bounds as an
+/// argument list and the number of tokens consumed, or `None` if the subscript is not a slice.
 fn slice_bounds(tokens: &[Token]) -> Option<(String, usize)> {
     let end = position(tokens, "]")?;
     let mut rest = &tokens[..end];
@@ -426,8 +505,11 @@ fn slice_bounds(tokens: &[Token]) -> Option<(String, usize)> {
     matches!(bounds.len(), 1 | 2).then(|| (arguments(), end + 1))
 }
 
-/// The name in `['get'](` or `['cmd.run'](`: called as a method, it is named in the error if there
-/// is none.
+/// Returns the name if `tokens` begin with a subscript that is called, such as `['get'](` or
+/// `['cmd.run'](`.
+///
+/// The caller turns this into a method call, so that the error for an unknown function includes its
+/// name.
 fn method_name<'a>(tokens: &[Token<'a>]) -> Option<&'a str> {
     let [
         _,
@@ -448,28 +530,30 @@ fn method_name<'a>(tokens: &[Token<'a>]) -> Option<&'a str> {
     name.split('.').all(is_word).then_some(name)
 }
 
-/// The end of a name, value or group with its attributes, subscripts, calls and filters.
+/// Returns the index just after the operand that begins at `start`. An operand is a name, a literal
+/// or a bracketed group, with its attributes, subscripts, calls and filters.
 fn end_of_operand(tokens: &[Token], start: usize) -> usize {
-    let group = |mut at: usize| {
+    // Returns the index after one token, or after the matching bracket if the token opens one.
+    let skip_group = |mut index: usize| {
         let mut depth = 0;
-        while let Some(token) = tokens.get(at) {
+        while let Some(token) = tokens.get(index) {
             depth += if token.kind == Kind::Sign { nesting(token) } else { 0 };
-            at += 1;
+            index += 1;
             if depth == 0 {
                 break;
             }
         }
-        at
+        index
     };
 
-    let mut at = group(start);
-    while let Some(token) = tokens.get(at).filter(|token| token.kind == Kind::Sign) {
-        at = match token.text {
-            "." | "|" => at + 2,
-            "(" | "[" => group(at),
+    let mut index = skip_group(start);
+    while let Some(token) = tokens.get(index).filter(|token| token.kind == Kind::Sign) {
+        index = match token.text {
+            "." | "|" => index + 2,
+            "(" | "[" => skip_group(index),
             _ => break,
         };
     }
 
-    at.min(tokens.len())
+    index.min(tokens.len())
 }

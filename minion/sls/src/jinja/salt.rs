@@ -1,5 +1,7 @@
-//! The object `salt` of templates: `salt`, `salt.cmd` and `salt['cmd.run']` are a name that grows
-//! until it is called.
+//! The `salt` object, through which templates call execution functions.
+//!
+//! `salt`, `salt.cmd` and `salt['cmd.run']` are all the same kind of object. Each lookup appends to
+//! a dotted name, and a call runs the function of that name.
 
 use super::Renderer;
 use super::arguments::Arguments;
@@ -13,32 +15,43 @@ use saltern_wire::function::Invocation;
 use std::fmt;
 use std::sync::Arc;
 
-/// The execution functions by which a pillar template reads the mine.
+/// The execution functions through which a pillar template can read the mine.
 pub const MINE_FUNCTIONS: [&str; 2] = ["mine.get", "saltutil.runner"];
 
-/// Parts of the names of those functions of a host that compute their result from their arguments.
+/// Substrings that identify, by name, the host's functions that compute their result from their
+/// arguments, such as hashes and encodings.
 const TRANSFORMING: [&str; 9] =
     ["hash", "digest", "encode", "decode", "base64", "crypt", "password", "nacl.", "pem"];
 
-/// Whether the result of a function is another form of its arguments. What a command or a server
-/// answers to a password is not: masking it would hide ordinary words on that host from then on.
+/// Returns whether the result of `function` is derived from its arguments, so that it must be
+/// masked if an argument is a secret.
+///
+/// The reply of a command or a server that was given a password does not count. Masking it would
+/// hide ordinary words on that host from then on.
 fn transforms(function: &str) -> bool {
     match function.split_once('.') {
-        // These pick values and change none. Within a nested template each filter is followed by
-        // itself.
+        // These functions select values without changing them. A nested template tracks its own
+        // filters.
         Some(("pillar" | "grains" | "config" | "match", _) | ("slsutil", "renderer")) => false,
         _ => Renderer::has(function) || TRANSFORMING.iter().any(|part| function.contains(part)),
     }
 }
 
+/// The `salt` object of a template, or a module or function that was looked up in it.
+///
+/// The conversion of values to mutable maps recognizes this type by its name, so the name must not
+/// change.
 #[derive(Clone)]
 pub(super) struct Salt {
     renderer: Renderer,
     environment: String,
+    /// The dotted name looked up so far: empty for `salt` itself, then for example `cmd`, then
+    /// `cmd.run`.
     name: String,
 }
 
 impl Salt {
+    /// Creates the `salt` object for a template in `environment`.
     pub(super) fn value(renderer: &Renderer, environment: &str) -> Value {
         Value::from_object(Self {
             renderer: renderer.clone(),
@@ -47,26 +60,30 @@ impl Salt {
         })
     }
 
+    /// Returns this object's dotted name with `part` appended.
     fn longer(&self, part: &str) -> String {
         if self.name.is_empty() { part.into() } else { format!("{}.{part}", self.name) }
     }
 
+    /// Runs an execution function, and tracks the secrets and untrusted strings in its result.
     fn run(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
         let result = self.dispatch(function, values)?;
         if transforms(function) {
             super::secrets::follow(None, values, &result);
         }
 
-        // Only the minion's own entry: otherwise one minion could make the pillar of all others
-        // fail.
+        // The minion controls its own mine entry, so that entry is untrusted. The entries of other
+        // minions are not marked, because one minion could then make the pillar of all others fail.
         if MINE_FUNCTIONS.contains(&function)
-            && let Some(own) = get(&result, self.renderer.option("id"))
+            && let Some(own_entry) = get(&result, self.renderer.option("id"))
         {
-            self.renderer.0.untrusted.add(&own);
+            self.renderer.0.untrusted.add(&own_entry);
         }
         Ok(result)
     }
 
+    /// Runs `function` as a built-in function if there is one, and otherwise on the host. Fails if
+    /// neither has it, or if the function fails.
     fn dispatch(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
         let arguments = Arguments::of(values);
         if let Some(built_in) = functions::named(function) {
@@ -78,10 +95,11 @@ impl Salt {
 
         let host = &self.renderer.0.host;
         if !host.has(function) {
-            let what = format!("the execution function '{function}'");
-            return Err(crate::Error::not_built_in(Feature::Function, what).into_jinja());
+            let description = format!("the execution function '{function}'");
+            return Err(crate::Error::not_built_in(Feature::Function, description).into_jinja());
         }
 
+        // JSON would turn an undefined argument into null, so reject it here.
         if arguments
             .by_place
             .iter()
@@ -101,6 +119,7 @@ impl Salt {
                 .collect(),
         };
 
+        // As in Salt, commands that a template runs do not use a shell by default.
         if catalog::has(function, Flag::NoShellInTemplates) {
             call.keywords.entry("python_shell").or_insert(false.into());
         }
@@ -123,7 +142,8 @@ impl Object for Salt {
         if self.name.contains('.') { ObjectRepr::Plain } else { ObjectRepr::Map }
     }
 
-    /// `'x.y' in salt` asks whether there is such a function. A module's name alone is always good.
+    /// Looks up a module or function. A function name is found only if the function exists, so that
+    /// `'x.y' in salt` works. A module name is always found.
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
         let name = self.longer(key.as_str()?);
         let known = !name.contains('.') || Renderer::has(&name) || self.renderer.0.host.has(&name);
@@ -134,6 +154,8 @@ impl Object for Salt {
         self.run(&self.name, values)
     }
 
+    /// Runs the function `name` below this object. `salt.get(key, default)` is a lookup instead, as
+    /// on a Python `dict`.
     fn call_method(
         self: &Arc<Self>,
         _: &mut State<'_, '_>,

@@ -1,5 +1,7 @@
-//! `secret('NAME')`, and the watch on what filters, methods and slices make of it, or of a grain
-//! that is not trusted.
+//! The template function `secret('NAME')`, and the hooks that track derived values.
+//!
+//! When a filter, method or slice transforms a secret, the result must be masked too. Likewise, a
+//! value that is derived from an untrusted grain stays untrusted.
 
 use super::{current_host, current_renderer, environment, methods, rewrite};
 use crate::data::{Value, map_of};
@@ -8,8 +10,8 @@ use minijinja::value::{Kwargs, Rest};
 use minijinja::{Environment, Error, State};
 use std::sync::Arc;
 
-/// The filters that change text and are not added through `filters::filter`, which watches all
-/// others.
+/// The filters that transform text but are not registered through `filters::add_filter`, which
+/// tracks derived values itself. These filters need a wrapper that does the tracking.
 const OTHER_FILTERS: [&str; 12] = [
     "title",
     "reverse",
@@ -25,7 +27,9 @@ const OTHER_FILTERS: [&str; 12] = [
     rewrite::PERCENT,
 ];
 
-/// Call it when all filters are there.
+/// Registers the function `secret`, and adds the tracking of secrets and untrusted strings to
+/// methods, slices and the remaining filters. Must be called after all filters have been
+/// registered.
 pub(super) fn add(jinja: &mut Environment<'static>) {
     jinja.add_function("secret", |name: &str| {
         current_host()?.secrets().and_then(|secrets| secrets.named(name)).ok_or_else(|| {
@@ -37,6 +41,7 @@ pub(super) fn add(jinja: &mut Environment<'static>) {
         })
     });
 
+    // Python's methods and slices all go through this callback, which tracks their results.
     jinja.set_unknown_method_callback(|state, value, method, values| {
         let result = if method == rewrite::SLICE {
             slice(state, value, values)
@@ -46,15 +51,17 @@ pub(super) fn add(jinja: &mut Environment<'static>) {
         result.inspect(|result| follow(Some(value), values, result))
     });
 
-    let plain = Arc::new(jinja.clone());
+    // Replace each untracked filter with a wrapper that calls the original in a copy of the
+    // environment, and then tracks the result.
+    let original = Arc::new(jinja.clone());
     for name in OTHER_FILTERS {
-        let plain = Arc::clone(&plain);
+        let original = Arc::clone(&original);
         jinja.add_filter(name, move |Rest(mut values): Rest<Value>, named: Kwargs| {
             if named.args().next().is_some() {
                 values.push(named.into());
             }
 
-            plain.empty_state().apply_filter(name, &values).inspect(|result| {
+            original.empty_state().apply_filter(name, &values).inspect(|result| {
                 follow(None, &values, result);
                 if let Some(subject) = values.first() {
                     follow_collection(name, subject, result);
@@ -64,7 +71,8 @@ pub(super) fn add(jinja: &mut Environment<'static>) {
     }
 }
 
-/// Notes that `result` was made of `subject` and `arguments`.
+/// Records that `result` was derived from `subject` and `arguments`. The result becomes secret if
+/// an input contains a secret, and untrusted if it was made from a string that the minion controls.
 pub(super) fn follow(subject: Option<&Value>, arguments: &[Value], result: &Value) {
     let Some(renderer) = current_renderer() else { return };
     let inputs: Vec<Value> = subject.into_iter().chain(arguments).cloned().collect();
@@ -74,10 +82,10 @@ pub(super) fn follow(subject: Option<&Value>, arguments: &[Value], result: &Valu
     }
 }
 
-/// Notes that `filter` made `result` of `subject`, in case that is a list or map which the filter
-/// took as text.
+/// Marks `result` as untrusted if `filter` produced it by treating `subject`, a list or map with
+/// untrusted strings, as text.
 pub(super) fn follow_collection(filter: &str, subject: &Value, result: &Value) {
-    // Serializers quote what they write, and the others return one item unchanged.
+    // The serializers quote their output, and the other filters here return one item unchanged.
     if matches!(
         filter,
         "json" | "tojson" | "yaml" | "pprint" | "first" | "last" | "min" | "max" | "random"
@@ -90,17 +98,19 @@ pub(super) fn follow_collection(filter: &str, subject: &Value, result: &Value) {
     }
 }
 
+/// Returns the slice `value[start:stop:step]`, where `bounds` holds the start, the stop and
+/// optionally the step.
 fn slice(state: &State<'_, '_>, value: &Value, bounds: &[Value]) -> Result<Value, Error> {
-    let bound = |place: usize| Value::from(bounds.get(place).cloned());
-    let names = map_of([
+    let bound = |index: usize| Value::from(bounds.get(index).cloned());
+    let variables = map_of([
         ("value", value.clone()),
         ("start", bound(0)),
         ("stop", bound(1)),
         ("step", bound(2)),
     ]);
 
-    let sliced = state.env().compile_expression("value[start:stop:step]")?.eval(names);
+    let sliced = state.env().compile_expression("value[start:stop:step]")?.eval(variables);
 
-    // Without the place, which is that of this expression.
+    // Drop the error's location, which points into the helper expression above.
     sliced.map_err(|cause| environment::from_jinja(&cause).into_jinja())
 }

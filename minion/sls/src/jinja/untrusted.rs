@@ -1,15 +1,16 @@
-//! The texts that a minion chose and that hold syntax of YAML, followed through the templates of
-//! its pillar.
+//! Tracks the strings that a minion controls, as they pass through the templates of its pillar.
 //!
-//! Authors print structure on purpose, with macros and with filters such as `yaml`, so the output
-//! of an expression cannot simply be held to one value. Only the minion's own words are. This
-//! module knows them: its grains and mine values, and whatever a filter, method or slice made of
-//! one. [`super::outline`] then checks that none of them has changed the structure of a document.
+//! Authors print YAML structure on purpose, with macros and with filters such as `yaml`. The output
+//! of an expression therefore cannot always be limited to one value. Only the minion's own strings
+//! are limited in that way. This module records them: its grains and mine values, and everything
+//! that a filter, method or slice derives from them. [`super::outline`] then checks that none of
+//! them has changed the structure of a document.
 //!
-//! A text without syntax is not noted, so most renderings note few texts or none.
+//! Only strings that contain YAML syntax are recorded, so most renderings record few strings or
+//! none.
 //!
-//! **Caveats.** Syntax that a template itself makes of a plain word, as `base64_decode` may, is
-//! taken for the author's.
+//! **Caveats.** If a template produces syntax from a plain word, as `base64_decode` can, that
+//! syntax is treated as the author's.
 
 use crate::data::python::{json_text, repr};
 use crate::data::{Value, ValueKind, items, join_overlapping, pairs, text};
@@ -19,63 +20,77 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashSet;
 use std::ops::Range;
 
-/// Texts that are searched for one by one. With more, the automaton is built again: a loop over a
-/// long list adds one each round.
+/// The maximum number of untrusted strings that are searched for one by one. Beyond that, the
+/// search automaton is rebuilt to include them.
+///
+/// Rebuilding it for every new string would be slow, because a loop over a long list adds a string
+/// in each iteration.
 const UNINDEXED_MAX: usize = 64;
 
-/// The untrusted texts of one rendering. None are noted until [`Untrusted::enable`] is called.
+/// The set of strings that the minion controls and that contain YAML syntax, for the rendering of
+/// one pillar. Nothing is recorded until [`UntrustedStrings::enable`] is called.
 #[derive(Default)]
 pub(super) struct Untrusted(Mutex<Noted>);
 
+/// The recorded strings, and the index for finding them in a text.
 #[derive(Default)]
 struct Noted {
     is_enabled: bool,
     texts: IndexSet<String>,
-    /// Finds the first `patterns_len()` of `texts`.
+    /// An automaton that finds the first `patterns_len()` entries of `texts`. Later entries are
+    /// searched for one by one.
     finder: Option<AhoCorasick>,
-    /// The lists and maps that were written as JSON, which quotes whatever they hold.
+    /// The JSON texts that lists and maps were serialized to. They are safe to print, because JSON
+    /// quotes every string.
     serialized: HashSet<String>,
-    /// The untrusted texts that also hold words of the author, such as the result of
+    /// The untrusted strings that also contain text by the author, such as the result of
     /// `("host: " ~ grain) | lower`.
     mixed: HashSet<String>,
 }
 
 impl Untrusted {
-    /// Starts to note texts.
+    /// Starts recording untrusted strings.
     pub(super) fn enable(&self) {
         self.lock().is_enabled = true;
     }
 
-    /// Notes the texts within `value`, also as a printed list or map spells them.
+    /// Marks the strings within `value` as untrusted if they contain YAML syntax. Their escaped
+    /// forms, as they appear in a printed list or map, are marked too.
     pub(super) fn add(&self, value: &Value) {
         match value.kind() {
             _ if !self.lock().is_enabled => {}
-            ValueKind::Map => pairs(value)
-                .iter()
-                .flat_map(|(key, value)| [key, value])
-                .for_each(|part| self.add(part)),
+            ValueKind::Map => {
+                for (key, entry) in &pairs(value) {
+                    self.add(key);
+                    self.add(entry);
+                }
+            }
             ValueKind::Seq | ValueKind::Iterable => {
-                items(value).iter().for_each(|item| self.add(item))
+                for item in &items(value) {
+                    self.add(item);
+                }
             }
             _ => {
                 let Some(text) = value.as_str().filter(|text| has_syntax(text)) else { return };
                 let escaped = [repr(value), json_text(text, false)]
                     .into_iter()
                     .filter(|quoted| quoted.contains('\\'));
-                let mut noted = self.lock();
-                noted.texts.insert(text.trim_matches(' ').into());
-                noted.texts.extend(escaped);
+                let mut index = self.lock();
+                index.texts.insert(text.trim_matches(' ').into());
+                index.texts.extend(escaped);
             }
         }
     }
 
-    /// Notes `result` if it was made of an untrusted text among `inputs`.
+    /// Marks `result` as untrusted if a filter, method or slice derived it from an untrusted string
+    /// among `inputs`.
     pub(super) fn follow(&self, inputs: &[Value], result: &Value) {
         if !self.is_made_of_untrusted(inputs, result) {
             return;
         }
 
-        // Only the subject counts: the other inputs are a filter's arguments.
+        // The result mixes the author's text with the minion's if the first input does. The other
+        // inputs are only the filter's arguments.
         let subject = inputs.first().and_then(Value::as_str);
         let is_mixed =
             subject.is_some_and(|subject| !self.contains(subject) || self.is_mixed(subject));
@@ -85,35 +100,37 @@ impl Untrusted {
         self.add(result);
     }
 
-    /// Returns whether `text` holds words of both the author and the minion, which can no longer be
-    /// told apart.
+    /// Returns whether `text` contains text from both the author and the minion, which can no
+    /// longer be separated.
     pub(super) fn is_mixed(&self, text: &str) -> bool {
         self.lock().mixed.contains(text.trim())
     }
 
+    /// Returns whether `result` counts as derived from an untrusted string. This is so if an input
+    /// is an untrusted string, or contains one that no longer appears unchanged in `result`.
     fn is_made_of_untrusted(&self, inputs: &[Value], result: &Value) -> bool {
         if self.lock().texts.is_empty() {
             return false;
         }
 
         let is_derived = |input: &str| {
-            let mut noted = self.lock();
-            if noted.texts.contains(input.trim_matches(' ')) {
+            let mut index = self.lock();
+            if index.texts.contains(input.trim_matches(' ')) {
                 return true;
             }
 
-            // The output of a macro is the author's, as long as the untrusted texts within it can
-            // still be found.
+            // A larger text, such as the output of a macro, remains the author's as long as its
+            // untrusted parts can still be found in the result.
             let is_kept = |range: Range<usize>| {
                 result.as_str().is_some_and(|result| result.contains(&input[range]))
             };
-            !noted.find(input, 0).into_iter().all(is_kept)
+            !index.find(input, 0).into_iter().all(is_kept)
         };
         inputs.iter().filter_map(Value::as_str).any(is_derived)
     }
 
-    /// Notes the text that a filter made of a list or map with untrusted texts. A minion can send a
-    /// list where text is expected.
+    /// Marks `result` as untrusted if it is text that a filter made from a list or map with
+    /// untrusted strings. A minion can send a list where the author expects a string.
     pub(super) fn follow_collection(&self, subject: &Value, result: &Value) {
         let is_text_of_collection =
             subject.as_object().is_some() && result.as_str().is_some_and(has_syntax);
@@ -125,41 +142,43 @@ impl Untrusted {
         }
     }
 
-    /// Notes the characters of `subject` if it is a text that holds untrusted ones. A loop takes
-    /// them one by one.
+    /// Marks each character of the untrusted parts of the string `subject` as untrusted, because a
+    /// loop over the string yields them one by one.
     pub(super) fn follow_characters(&self, subject: &Value) {
-        let Some(whole) = subject.as_str() else { return };
-        for range in self.find(whole) {
-            for character in whole[range].chars() {
+        let Some(string) = subject.as_str() else { return };
+        for range in self.find(string) {
+            for character in string[range].chars() {
                 self.add(&Value::from(character.to_string()));
             }
         }
     }
 
-    /// Returns whether all of `text` is one untrusted text.
+    /// Returns whether the entire `text`, ignoring surrounding spaces, is one untrusted string.
     pub(super) fn contains(&self, text: &str) -> bool {
         self.lock().texts.contains(text.trim_matches(' '))
     }
 
-    /// Notes that `json` is what a serializer made of a list or map.
+    /// Records that `json` is the serialized form of a list or map, which is safe to print.
     pub(super) fn add_serialized(&self, json: &str) {
-        let mut noted = self.lock();
-        if !noted.texts.is_empty() {
-            noted.serialized.insert(json.into());
+        let mut index = self.lock();
+        if !index.texts.is_empty() {
+            index.serialized.insert(json.into());
         }
     }
 
-    /// Returns whether [`Untrusted::add_serialized`] was called with this text.
+    /// Returns whether [`UntrustedStrings::add_serialized`] was called with this text.
     pub(super) fn is_serialized(&self, text: &str) -> bool {
         self.lock().serialized.contains(text)
     }
 
-    /// Returns where untrusted texts stand in `text`, in order. Those that overlap are joined.
+    /// Returns the byte ranges of the untrusted strings in `text`, in order. Overlapping ranges are
+    /// joined.
     pub(super) fn find(&self, text: &str) -> Vec<Range<usize>> {
         self.lock().find(text, 0)
     }
 
-    /// The same without a text that is all of `text`.
+    /// Returns the byte ranges of the untrusted strings in `text` like [`UntrustedStrings::find`],
+    /// but ignores a string that makes up all of `text`.
     pub(super) fn find_parts(&self, text: &str) -> Vec<Range<usize>> {
         self.lock().find(text, text.trim().len())
     }
@@ -170,12 +189,13 @@ impl Untrusted {
 }
 
 impl Noted {
-    /// Finds the noted texts in `text`, except those that have `ignored_len` bytes without their
-    /// outer white space.
+    /// Returns the byte ranges of the untrusted strings in `text`, sorted and with overlaps joined.
+    /// Matches whose trimmed length is `ignored_len` bytes are skipped, unless `ignored_len` is 0.
     fn find(&mut self, text: &str, ignored_len: usize) -> Vec<Range<usize>> {
-        let indexed =
+        // Rebuild the automaton if too many strings have been added since it was built.
+        let indexed_count =
             |finder: &Option<AhoCorasick>| finder.as_ref().map_or(0, AhoCorasick::patterns_len);
-        if self.texts.len() - indexed(&self.finder) > UNINDEXED_MAX {
+        if self.texts.len() - indexed_count(&self.finder) > UNINDEXED_MAX {
             self.finder = AhoCorasick::builder()
                 .kind(Some(AhoCorasickKind::NoncontiguousNFA))
                 .build(&self.texts)
@@ -183,12 +203,13 @@ impl Noted {
         }
 
         let mut found: Vec<Range<usize>> = Vec::new();
-        let mut note = |range: Range<usize>| {
+        let mut add_match = |range: Range<usize>| {
             if ignored_len > 0 && text[range.clone()].trim().len() == ignored_len {
                 return;
             }
 
-            // Joining at once keeps the list short for texts that overlap in thousands of ways.
+            // Join overlaps at once, which keeps the list short even if strings overlap in
+            // thousands of ways.
             match found.last_mut() {
                 Some(last) if range.start < last.end && last.start < range.end => {
                     *last = last.start.min(range.start)..last.end.max(range.end);
@@ -197,24 +218,27 @@ impl Noted {
             }
         };
 
+        // Search for the indexed strings with the automaton, and for the newer ones individually.
         for hit in self.finder.iter().flat_map(|finder| finder.find_overlapping_iter(text)) {
-            note(hit.range());
+            add_match(hit.range());
         }
 
-        for own in self.texts.iter().skip(indexed(&self.finder)) {
-            text.match_indices(own.as_str()).for_each(|(start, _)| note(start..start + own.len()));
+        for unindexed in self.texts.iter().skip(indexed_count(&self.finder)) {
+            for (start, _) in text.match_indices(unindexed.as_str()) {
+                add_match(start..start + unindexed.len());
+            }
         }
 
         join_overlapping(found)
     }
 }
 
-/// Returns whether `text` could end a value or begin something else, wherever in YAML or JSON it is
-/// printed.
+/// Returns whether `text` contains YAML syntax, so that printing it somewhere in YAML or JSON could
+/// end a value or begin another.
 fn has_syntax(text: &str) -> bool {
     let text = text.trim_matches(' ');
 
-    // These add nothing, and authors print them too.
+    // These strings cannot add any data, and authors print them too.
     if ["-", "[]", "{}"].contains(&text) {
         return false;
     }

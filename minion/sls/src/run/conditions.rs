@@ -1,5 +1,5 @@
-//! `onlyif`, `unless` and `creates`: what keeps a state from running although its requisites are
-//! met.
+//! Evaluates `onlyif`, `unless` and `creates`, the conditions that can skip a state even though its
+//! requisites are met.
 
 use super::visit::{Halt, Visit};
 use super::{Call, slot};
@@ -8,11 +8,11 @@ use crate::data::{Value, find, from_json, get, items, pairs, text, to_json};
 use saltern_wire::Map;
 use saltern_wire::function::Invocation;
 
-/// The arguments of a state that its conditions' commands run with.
+/// The arguments of a state that also apply to the commands of its conditions.
 const COMMAND_OPTIONS: [&str; 8] =
     ["cwd", "runas", "env", "prepend_path", "umask", "timeout", "success_retcodes", "shell"];
 
-/// The execution functions that the conditions and slots of a state call.
+/// Returns the names of the execution functions that the conditions and slots of `state` call.
 pub fn functions_of(state: &State) -> Vec<String> {
     let conditions = [state.list("onlyif"), state.list("unless")].concat();
     let mut functions: Vec<String> =
@@ -24,18 +24,24 @@ pub fn functions_of(state: &State) -> Vec<String> {
 }
 
 impl Visit<'_> {
-    /// The comment of a state that is not to run. Salt asks all three conditions, and tells of
-    /// each.
+    /// Evaluates the state's `onlyif`, `unless` and `creates`. Returns the comment for the state's
+    /// result if it must be skipped, and `None` if it may run.
+    ///
+    /// As in Salt, all three conditions are evaluated, and the comment reports on each.
     pub(super) fn reason_to_skip(&mut self) -> Result<Option<String>, Halt> {
         let state = self.state;
+
+        // Each answer holds whether the condition skips the state, and its line of the comment.
         let mut answers = Vec::new();
 
+        // The conditions' commands inherit some of the state's arguments.
         let excluded = state.list("cmd_opts_exclude");
         let options =
             COMMAND_OPTIONS.into_iter().filter(|name| !excluded.contains(&(*name).into()));
         let options: Map = options
             .filter_map(|name| Some((name.into(), to_json(state.chunk.get(name)?))))
             .collect();
+
         for (name, skips_if) in [("onlyif", false), ("unless", true)] {
             let Some(entries) = state.chunk.get(name).map(items) else { continue };
             if entries.is_empty() {
@@ -44,42 +50,50 @@ impl Visit<'_> {
                 )));
             }
 
-            // What is neither a command nor a function, `unless: true` too, ends an `onlyif`, and
-            // voids an `unless` that it ends.
-            let usable = |entry: &Value| entry.as_str().is_some() || get(entry, "fun").is_some();
+            // An entry that is neither a command nor a function, such as `unless: true`, is
+            // unusable. As in Salt, `onlyif` stops at the first such entry. `unless` skips such
+            // entries, but is ignored altogether if its last entry is one.
+            let is_usable = |entry: &Value| entry.as_str().is_some() || get(entry, "fun").is_some();
             let entries: Vec<Value> = match name {
-                "onlyif" => entries.into_iter().take_while(usable).collect(),
-                _ if entries.last().is_some_and(usable) => {
-                    entries.into_iter().filter(usable).collect()
+                "onlyif" => entries.into_iter().take_while(is_usable).collect(),
+                _ if entries.last().is_some_and(is_usable) => {
+                    entries.into_iter().filter(is_usable).collect()
                 }
                 _ => Vec::new(),
             };
 
             if !entries.is_empty() {
+                // A command that could not be started skips the state, for either condition.
                 let holds = self.all_hold(&entries, &options)?.unwrap_or(skips_if);
                 answers.push((holds == skips_if, format!("{name} condition is {holds}")));
             }
         }
 
+        // `creates` skips the state if all of its paths exist.
         if let Some(creates) = state.chunk.get("creates").filter(|creates| !creates.is_none()) {
-            let mut exist = true;
+            let mut all_exist = true;
             for path in items(creates) {
-                exist = exist && self.value(Call::Exists(text(&path)))? == true;
+                all_exist = all_exist && self.value(Call::Exists(text(&path)))? == true;
             }
 
             let comment = creates.as_str().map_or_else(
                 || "All files in creates exist".into(),
                 |path| format!("{path} exists"),
             );
-            answers.push((exist, if exist { comment } else { "Creates files not found".into() }));
+            answers.push((
+                all_exist,
+                if all_exist { comment } else { "Creates files not found".into() },
+            ));
         }
 
         let (skips, comments): (Vec<bool>, Vec<String>) = answers.into_iter().unzip();
         Ok(skips.contains(&true).then(|| comments.join("\n")))
     }
 
-    /// Whether all commands succeed and all functions return something true; it stops at the first
-    /// that does not. `None` if a command could not be started, for which Salt skips the state.
+    /// Returns whether all `entries` hold, which means that each command succeeds and each function
+    /// returns a truthy value. Stops at the first entry that does not hold.
+    ///
+    /// Returns `None` if a command could not be started, in which case Salt skips the state.
     pub(super) fn all_hold(
         &mut self,
         entries: &[Value],
@@ -103,20 +117,25 @@ impl Visit<'_> {
         Ok(Some(true))
     }
 
+    /// Calls the execution function of a condition `entry` such as `{fun: …, args: […]}`, and
+    /// returns whether its result is truthy. If the entry has `get_return`, only the part of the
+    /// result at that path is tested.
     fn function_holds(&mut self, function: String, entry: &Value) -> Result<bool, Halt> {
         let mut call = Invocation { function, ..Invocation::default() };
         for (name, value) in pairs(entry) {
             match text(&name).as_str() {
                 "fun" | "get_return" => {}
                 "args" => call.arguments = items(&value).iter().map(to_json).collect(),
-                name => drop(call.keywords.insert(name.into(), to_json(&value))),
+                name => {
+                    call.keywords.insert(name.into(), to_json(&value));
+                }
             }
         }
 
-        call.arguments
-            .iter_mut()
-            .chain(call.keywords.values_mut())
-            .try_for_each(|value| self.fill_slots(value))?;
+        for value in call.arguments.iter_mut().chain(call.keywords.values_mut()) {
+            self.fill_slots(value)?;
+        }
+
         self.commands.push(call.function.clone());
         let value = from_json(self.value(Call::Condition(call))?, false);
         Ok(get(entry, "get_return").map_or(value.is_true(), |path| {

@@ -1,16 +1,18 @@
-//! One run of a low state, without I/O: it says what to call next, and is told what came of it.
+//! Runs a low state as a state machine without I/O. The run returns the next call to make, and the
+//! caller makes that call and passes its outcome back.
 //!
 //! ```text
 //!   while let Some(call) = run.next(now) { run.handle(perform(call)) }
 //!
-//!   each state:  requisites → onlyif, unless, creates → slots → function → check_cmd → retry → mod_watch
-//!   at the end:  mod_watch of the states that listen
+//!   each state:  requisites → onlyif, unless, creates → slots → function → check_cmd
+//!                → retry → mod_watch
+//!   at the end:  mod_watch of the states that use `listen`
 //! ```
 //!
-//! **Invariants.** The same outcomes give the same calls. With `test`, every [`Call::State`] is one
-//! that only looks.
+//! **Invariants.** A run is deterministic, so the same outcomes lead to the same calls. In test
+//! mode, every [`Call::State`] is a dry run.
 //!
-//! **Caveats.** States run one after the other, also those that say `parallel`.
+//! **Caveats.** States run one after another, even if they set `parallel`.
 
 mod conditions;
 mod requisites;
@@ -27,30 +29,32 @@ use std::sync::Arc;
 use std::time::Duration;
 use visit::Visit;
 
-/// What the caller has to do.
+/// An operation that a [`Run`] needs its caller to perform. The caller reports the result as an
+/// [`Outcome`].
 #[derive(Debug, Clone)]
 pub enum Call {
     /// Runs a state function. The outcome is [`Outcome::State`].
     State(StateCall),
-    /// Runs a line in a shell; the value is whether it succeeded, or null if it could not be
-    /// started.
+    /// Runs a command line in a shell. The outcome's value is whether the command succeeded, or
+    /// null if it could not be started.
     Command {
-        /// The line.
+        /// The command line.
         line: String,
-        /// Keyword arguments of `cmd.retcode`.
+        /// The options for the command, as keyword arguments of `cmd.retcode`.
         options: Map,
     },
-    /// Runs an execution function; the value is its own.
+    /// Runs an execution function. The outcome's value is the function's return value.
     Function(Invocation),
-    /// The same for a condition: the value is null if the retcode is not 0.
+    /// Runs an execution function for a condition such as `onlyif`. The outcome's value is the
+    /// function's return value, or null if its retcode is not 0.
     Condition(Invocation),
-    /// The value is whether this path exists.
+    /// Checks a path for `creates`. The outcome's value is whether the path exists.
     Exists(String),
-    /// Waits before another attempt; any value will do.
+    /// Waits before a state is retried. The outcome's value is ignored.
     Sleep {
-        /// At least so long.
+        /// The minimum time to wait.
         interval: Duration,
-        /// And a random part of this.
+        /// The upper limit of a random time that is added to the interval.
         splay: Duration,
     },
 }
@@ -58,106 +62,116 @@ pub enum Call {
 /// One call of a state function.
 #[derive(Debug, Clone)]
 pub struct StateCall {
-    /// The state.
+    /// The state whose function is to be called.
     pub state: Arc<State>,
-    /// Its chunk, with slots filled in.
+    /// The state's low chunk, with each slot replaced by its function's result.
     pub arguments: Map,
-    /// It must only look.
+    /// Whether this is a dry run, which must not change anything.
     pub test: bool,
-    /// If its reaction to `watch` or `listen` is meant: the watched states that changed.
+    /// The watched states that changed, if this call is the state's `mod_watch` reaction. The list
+    /// is empty for a reaction to `listen`. `None` for a call of the state's own function.
     pub changed: Option<Vec<Arc<State>>>,
-    /// The states that it requires.
+    /// The states that this state lists under `require`.
     pub required: Vec<Arc<State>>,
 }
 
-/// What came of a [`Call`].
+/// The result of performing a [`Call`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
-    /// Of a state function.
+    /// The result of a state function.
     State(StateResult),
-    /// Of any other call.
+    /// The value that any other kind of call produced.
     Value(Value),
-    /// The call could not be made. That fails its state.
+    /// The call could not be made, for the given reason. This fails the state that needed the call.
     Failed(String),
 }
 
-/// A state that is done.
+/// A state that has finished, with its result and timing.
 #[derive(Debug, Clone)]
 pub struct Finished {
-    /// The state; for a reaction to `listen`, a copy named `listener_ID`.
+    /// The state. For a reaction to `listen`, this is a copy with the ID `listener_ID`.
     pub state: Arc<State>,
-    /// Its result.
+    /// The state's result.
     pub report: StateResult,
-    /// Whether its requisites let it run.
+    /// Whether the state's requisites allowed it to run.
     pub ran: bool,
-    /// The commands of its conditions that were run.
+    /// The commands and execution functions that were run for the state's conditions, slots and
+    /// `check_cmd`.
     pub commands: Vec<String>,
-    /// When it began, by the times given to [`Run::next`].
+    /// The time at which the state started, on the clock whose values are passed to [`Run::next`].
     pub started: Duration,
-    /// How long it took.
+    /// The time that the state took.
     pub duration: Duration,
 }
 
-/// How states are run.
+/// The options of a state run.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
-    /// Only look.
+    /// Whether this is a dry run (`test=True`), which changes nothing.
     pub test: bool,
-    /// Stop at the first failed state, unless that says otherwise.
+    /// Whether the run stops at the first failed state. A state's own `failhard` argument overrides
+    /// this.
     pub failhard: bool,
 }
 
-/// A run under way.
+/// A state run in progress. The caller drives it by calling [`Run::next`] and [`Run::handle`] in
+/// turn.
 pub struct Run {
     low: Low,
     options: Options,
-    /// The current step, and whether it is a reaction to `listen`.
+    /// The index of the current step in `low.steps`.
     step: usize,
+    /// Whether the regular steps are done, so that the remaining steps are reactions to `listen`.
     listening: bool,
-    /// When the current step began, and the outcomes of its calls so far.
+    /// The time at which the current step started, or `None` if it has not started yet.
     started: Option<Duration>,
+    /// The outcomes of the calls that the current step has made so far.
     outcomes: Vec<Outcome>,
-    /// By state: the report of its trial, and its position in `finished`.
+    /// The results of the dry runs for `prereq`, by state index.
     trials: BTreeMap<usize, StateResult>,
+    /// The position of each finished state in `finished`, by state index.
     positions: BTreeMap<usize, usize>,
     finished: Vec<Finished>,
 }
 
 impl Run {
-    /// A run before its first state.
+    /// Creates a run that has not started its first state yet.
     pub fn new(low: Low, options: Options) -> Self {
-        let (outcomes, trials, positions, finished) = Default::default();
         Self {
             low,
             options,
             step: 0,
             listening: false,
             started: None,
-            outcomes,
-            trials,
-            positions,
-            finished,
+            outcomes: Vec::new(),
+            trials: BTreeMap::new(),
+            positions: BTreeMap::new(),
+            finished: Vec::new(),
         }
     }
 
-    /// The call that is due, the same one until [`Run::handle`] has its outcome; `None` when the
-    /// run is over.
+    /// Returns the next call that the caller must perform, or `None` if the run is over. The same
+    /// call is returned until [`Run::handle`] receives its outcome.
+    ///
+    /// `now` is the current time since any fixed point. It is used only to time the states.
     pub fn next(&mut self, now: Duration) -> Option<Call> {
         loop {
             if self.step == self.low.steps.len() && !self.listening {
                 self.add_listeners();
             }
 
+            // Replay the current step with its outcomes so far. It either finishes or needs another
+            // call.
             let step = self.low.steps.get(self.step)?;
             let started = *self.started.get_or_insert(now);
             let state = self.low.states[step.state].clone();
-            let mut visit = Visit::new(self, step);
-            let (report, ran) = match visit.perform() {
+            let mut replay = Visit::new(self, step);
+            let (report, ran) = match replay.perform() {
                 Ok(done) => done,
                 Err(call) => return Some(*call),
             };
 
-            let commands = visit.commands;
+            let commands = replay.commands;
             self.finish(Finished {
                 state,
                 report,
@@ -169,20 +183,20 @@ impl Run {
         }
     }
 
-    /// Takes the outcome of the call that [`Run::next`] gave.
+    /// Records the outcome of the call that [`Run::next`] last returned.
     pub fn handle(&mut self, outcome: Outcome) {
         self.outcomes.push(outcome);
     }
 
-    /// The state that the due call belongs to.
+    /// Returns the state that the pending call belongs to, or `None` if the run is over.
     pub fn current(&self) -> Option<&Arc<State>> {
         self.low.steps.get(self.step).map(|step| &self.low.states[step.state])
     }
 
-    /// The current state and those right behind it, as far as their requisites already let them
-    /// run.
+    /// Returns the current state and the states directly after it, up to the first whose requisites
+    /// are not yet known to allow a plain run.
     pub fn upcoming(&self) -> impl Iterator<Item = &State> {
-        let certain = |step: &&Step| {
+        let will_run = |step: &&Step| {
             !step.trial
                 && !self.listening
                 && step.needs.iter().all(|(_, state)| self.positions.contains_key(state))
@@ -191,22 +205,28 @@ impl Run {
 
         self.low.steps[self.step..]
             .iter()
-            .take_while(certain)
+            .take_while(will_run)
             .map(|step| &*self.low.states[step.state])
     }
 
-    /// The states that are done, in order.
+    /// Returns the states that have finished, in order.
     pub fn finished(&self) -> &[Finished] {
         &self.finished
     }
 
+    /// Returns the result of the state at index `state`, or `None` if it has not finished.
     fn result_of(&self, state: usize) -> Option<&Finished> {
         self.positions.get(&state).map(|at| &self.finished[*at])
     }
 
+    /// Records the result of the current step and advances to the next. After a failure with
+    /// `failhard`, skips the remaining steps.
     fn finish(&mut self, finished: Finished) {
         let Step { state, trial, .. } = self.low.steps[self.step];
-        (self.step, self.started, self.outcomes) = (self.step + 1, None, Vec::new());
+        self.step += 1;
+        self.started = None;
+        self.outcomes = Vec::new();
+
         if trial {
             self.trials.insert(state, finished.report);
             return;
@@ -223,6 +243,8 @@ impl Run {
         self.finished.push(finished);
     }
 
+    /// Appends a `mod_watch` step for each state that listens to a state that made changes. Each
+    /// listener reacts at most once.
     fn add_listeners(&mut self) {
         self.listening = true;
         let mut added = BTreeSet::new();
@@ -231,7 +253,8 @@ impl Run {
                 && added.insert(listener)
             {
                 let mut state = State::clone(&self.low.states[listener]);
-                (state.id, state.function) = (format!("listener_{}", state.id), "mod_watch".into());
+                state.id = format!("listener_{}", state.id);
+                state.function = "mod_watch".into();
                 self.low.steps.push(Step {
                     state: self.low.states.len(),
                     trial: false,

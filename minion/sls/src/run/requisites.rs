@@ -1,4 +1,4 @@
-//! What the results of the states that a step waited for mean for it.
+//! Decides whether a step runs, from the results of the states that its requisites name.
 
 use super::Run;
 use crate::compile::Requisite::{
@@ -10,106 +10,133 @@ use saltern_wire::StateResult;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// The decision that a step's requisites lead to.
 pub(super) enum Verdict {
+    /// Run the state normally.
     Run,
-    /// Run, and react to these watched states.
+    /// Run the state, and then react to these watched states, which made changes.
     React(Vec<Arc<State>>),
+    /// Do not run the state, and report this result for it.
     Skip(StateResult),
 }
 
-/// A state that was waited for.
+/// A finished state that a step depends on, with its result.
 pub(super) struct Awaited<'a> {
     pub state: &'a Arc<State>,
     report: &'a StateResult,
+    /// Whether the state's own requisites allowed it to run.
     ran: bool,
 }
 
 impl Run {
+    /// Decides from the results of its requisites whether `step` runs, runs and reacts to `watch`,
+    /// or is skipped. The checks follow Salt's order.
     pub(super) fn verdict(&self, step: &Step) -> Verdict {
-        let of = |kinds: &[Requisite]| self.awaited(step, kinds);
+        let dependencies = |kinds: &[Requisite]| self.awaited(step, kinds);
         let failed = |other: &Awaited<'_>| other.report.is_failure();
         let changed = |other: &Awaited<'_>| !failed(other) && other.report.has_changes();
         let succeeded = |other: &Awaited<'_>| other.report.result == Some(true);
-        let none = |kinds: &[Requisite], met: &dyn Fn(&Awaited<'_>) -> bool| {
-            !of(kinds).is_empty() && !of(kinds).iter().any(met)
+
+        // True if the step has requisites of these kinds, and none of them meets the condition.
+        let none_meet = |kinds: &[Requisite], condition: &dyn Fn(&Awaited<'_>) -> bool| {
+            !dependencies(kinds).is_empty() && !dependencies(kinds).iter().any(condition)
         };
         let skip = |comment| Verdict::Skip(StateResult::unchanged(comment));
 
+        // A failed `require`, `watch` or `prereq` blocks the state. The `_any` forms block it only
+        // if one state failed and no other ran without failing.
         let all_failed = |kind| {
-            of(&[kind]).iter().any(failed) && none(&[kind], &|other| other.ran && !failed(other))
+            dependencies(&[kind]).iter().any(failed)
+                && none_meet(&[kind], &|other| other.ran && !failed(other))
         };
-        if of(&[Require, Watch, Prereq]).iter().any(failed)
+        if dependencies(&[Require, Watch, Prereq]).iter().any(failed)
             || all_failed(RequireAny)
             || all_failed(WatchAny)
         {
             return Verdict::Skip(self.blocked(step));
         }
 
-        if of(&[Onchanges, OnchangesAny, Prereq])
+        // A triggering state can suppress its dependents by setting `skip_req`.
+        if dependencies(&[Onchanges, OnchangesAny, Prereq])
             .iter()
             .any(|other| changed(other) && other.report.skip_req)
         {
             return skip("State was not run because requisites were skipped by another state");
         }
 
-        if none(&[Prereq], &|other| other.report.result.is_none()) {
+        // With `prereq`, the state runs only if a target's dry run predicts changes (a result of
+        // `None`).
+        if none_meet(&[Prereq], &|other| other.report.result.is_none()) {
             return skip("No changes detected");
         }
 
-        // Where only some of the prereqs would change something, Salt looks at no further
-        // requisite.
-        if of(&[Prereq]).iter().any(succeeded) {
+        // If only some of the `prereq` targets would make changes, Salt checks no further
+        // requisites.
+        if dependencies(&[Prereq]).iter().any(succeeded) {
             return Verdict::Run;
         }
 
-        // A state that failed only by its own requisites does not outweigh one that succeeded.
+        // `onfail` needs a state that really failed. A state that failed only because of its own
+        // requisites does not outweigh one that succeeded.
         let none_failed = |kind| {
-            of(&[kind]).iter().any(succeeded)
-                && none(&[kind], &|other| other.ran && !succeeded(other))
+            dependencies(&[kind]).iter().any(succeeded)
+                && none_meet(&[kind], &|other| other.ran && !succeeded(other))
         };
-        if none_failed(Onfail) || none_failed(OnfailAny) || of(&[OnfailAll]).iter().any(succeeded) {
+        if none_failed(Onfail)
+            || none_failed(OnfailAny)
+            || dependencies(&[OnfailAll]).iter().any(succeeded)
+        {
             return skip("State was not run because onfail req did not change");
         }
-        if none(&[Onchanges, OnchangesAny], &changed) {
+
+        if none_meet(&[Onchanges, OnchangesAny], &changed) {
             return skip("State was not run because none of the onchanges reqs changed");
         }
 
-        let watched = of(&[Watch, WatchAny])
+        // React to the watched states that made changes. A dry run for `prereq` never reacts.
+        let watched = dependencies(&[Watch, WatchAny])
             .into_iter()
             .filter(|other| changed(other) && !other.report.skip_req);
         let watched: Vec<_> = watched.map(|other| other.state.clone()).collect();
         if watched.is_empty() || step.trial { Verdict::Run } else { Verdict::React(watched) }
     }
 
-    /// Whether a state that could trigger the step may run.
+    /// Returns whether a state that could trigger `step` through `onchanges`, `watch` or `prereq`
+    /// has reported in a dry run that it may run.
     pub(super) fn hangs_on_unknown(&self, step: &Step) -> bool {
         self.awaited(step, &[Onchanges, OnchangesAny, Watch, WatchAny, Prereq])
             .iter()
             .any(|other| other.report.may_run)
     }
 
+    /// Returns the finished states that `step` depends on through one of these requisite `kinds`.
+    /// For `prereq`, the result is that of the state's dry run.
     pub(super) fn awaited(&self, step: &Step, kinds: &[Requisite]) -> Vec<Awaited<'_>> {
-        let awaited =
-            step.needs.iter().filter(|(kind, _)| kinds.contains(kind)).filter_map(|(kind, at)| {
-                let state = &self.low.states[*at];
+        let awaited = step.needs.iter().filter(|(kind, _)| kinds.contains(kind)).filter_map(
+            |(kind, index)| {
+                let state = &self.low.states[*index];
                 if *kind == Prereq {
-                    return Some(Awaited { state, report: self.trials.get(at)?, ran: true });
+                    return Some(Awaited { state, report: self.trials.get(index)?, ran: true });
                 }
 
-                self.result_of(*at).map(|finished| Awaited {
+                self.result_of(*index).map(|finished| Awaited {
                     state,
                     report: &finished.report,
                     ran: finished.ran,
                 })
-            });
+            },
+        );
         awaited.collect()
     }
 
-    /// The report of a state whose requisites failed. Salt shows that of its trial, if there was
-    /// one.
+    /// Returns the result for a step whose requisites failed. As in Salt, a state that had a dry
+    /// run for `prereq` reports the result and comment of that dry run.
     fn blocked(&self, step: &Step) -> StateResult {
-        if let Some(trial) = self.trials.get(&step.state) {
-            return StateResult { result: trial.result, ..StateResult::failure(&trial.comment) };
+        if let Some(dry_run) = self.trials.get(&step.state) {
+            return StateResult {
+                result: dry_run.result,
+                ..StateResult::failure(&dry_run.comment)
+            };
         }
 
         let awaited = self.awaited(step, &[Require, RequireAny, Watch, WatchAny, Prereq]);

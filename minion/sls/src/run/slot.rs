@@ -1,5 +1,5 @@
-//! Slots: `__slot__:salt:module.function(a, b=c).path ~ text` stands for what the function returns
-//! when the state runs.
+//! Salt's slots. An argument of the form `__slot__:salt:module.function(a, b=c).path ~ text` is
+//! replaced by the function's return value when the state runs.
 
 use super::Call;
 use super::visit::{Halt, Visit};
@@ -7,24 +7,29 @@ use crate::data::{find, from_json, to_json};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
 
+/// A parsed slot, which is a call of an execution function whose result becomes an argument of a
+/// state.
 pub(super) struct Slot {
     pub call: Invocation,
-    /// The part of the return that is meant.
+    /// The dotted path of the part of the return value to use, or `None` for all of it.
     path: Option<String>,
-    /// Text to append.
+    /// The text to append if the value is a string.
     suffix: String,
 }
 
 impl Visit<'_> {
+    /// Replaces each slot within `value` by the result of its execution function. Halts if a call
+    /// has no outcome yet or has failed.
     pub(super) fn fill_slots(&mut self, value: &mut Value) -> Result<(), Halt> {
-        for (Slot { call, path, suffix }, place) in within(value) {
+        for (Slot { call, path, suffix }, target) in within(value) {
             self.commands.push(call.function.clone());
-            *place = self.value(Call::Function(call))?.clone();
+            *target = self.value(Call::Function(call))?.clone();
             if let Some(path) = path {
-                *place =
-                    to_json(&find(&from_json(place, false), &path.into(), ".").unwrap_or_default());
+                *target = to_json(
+                    &find(&from_json(target, false), &path.into(), ".").unwrap_or_default(),
+                );
             }
-            if let Value::String(text) = place {
+            if let Value::String(text) = target {
                 text.push_str(&suffix);
             }
         }
@@ -32,7 +37,8 @@ impl Visit<'_> {
     }
 }
 
-/// The slots in a value, each with its place.
+/// Returns the slots within `value`, each with a reference to the string that it was parsed from,
+/// so that the caller can replace it.
 pub(super) fn within(value: &mut Value) -> Vec<(Slot, &mut Value)> {
     match value {
         Value::Array(items) => items.iter_mut().flat_map(within).collect(),
@@ -42,37 +48,45 @@ pub(super) fn within(value: &mut Value) -> Vec<(Slot, &mut Value)> {
     }
 }
 
-/// `None` for other text. As in Salt, all arguments are text.
+/// Parses a slot. Returns `None` if `text` is not a complete slot. As in Salt, all arguments of the
+/// call are strings.
 fn parse(text: &str) -> Option<Slot> {
     let (function, rest) = text.strip_prefix("__slot__:salt:")?.split_once('(')?;
     let mut call = Invocation { function: function.trim().into(), ..Invocation::default() };
-    let mut letters = rest.chars();
+    let mut chars = rest.chars();
 
-    let mut name = None;
+    // Read the arguments up to the closing bracket, which brings the depth below zero. A `,` or `=`
+    // within quotes or nested brackets belongs to the argument.
+    let mut keyword = None;
     let mut word = String::new();
     let mut depth = 0;
     while depth >= 0 {
-        match letters.next()? {
+        match chars.next()? {
             quote @ ('\'' | '"') => {
-                word.extend(letters.by_ref().take_while(|letter| *letter != quote))
+                word.extend(chars.by_ref().take_while(|character| *character != quote))
             }
-            '=' if depth == 0 && name.is_none() => name = Some(std::mem::take(&mut word)),
+            '=' if depth == 0 && keyword.is_none() => keyword = Some(std::mem::take(&mut word)),
             end @ (',' | ')') if depth == 0 => {
-                match (name.take(), std::mem::take(&mut word)) {
-                    (Some(name), word) => drop(call.keywords.insert(name, word.into())),
-                    (None, word) => call.arguments.extend((!word.is_empty()).then(|| word.into())),
+                match (keyword.take(), std::mem::take(&mut word)) {
+                    (Some(keyword), word) => {
+                        call.keywords.insert(keyword, word.into());
+                    }
+                    (None, word) if word.is_empty() => {}
+                    (None, word) => call.arguments.push(word.into()),
                 }
                 depth -= i32::from(end == ')');
             }
-            letter if letter.is_whitespace() => {}
-            letter => {
-                depth += i32::from("([{".contains(letter)) - i32::from(")]}".contains(letter));
-                word.push(letter);
+            character if character.is_whitespace() => {}
+            character => {
+                depth +=
+                    i32::from("([{".contains(character)) - i32::from(")]}".contains(character));
+                word.push(character);
             }
         }
     }
 
-    let (path, suffix) = letters.as_str().split_once('~').unwrap_or((letters.as_str(), ""));
+    // An optional `.path` and an optional `~ suffix` follow the call.
+    let (path, suffix) = chars.as_str().split_once('~').unwrap_or((chars.as_str(), ""));
     Some(Slot {
         call,
         path: path.trim().strip_prefix('.').map(str::to_owned),

@@ -1,9 +1,9 @@
-//! One step of a run, written as if calls returned at once.
+//! Performs one step of a run, written as if calls returned immediately.
 //!
-//! A visit is played again from its start after each outcome. Calls that were made get their
-//! recorded outcomes, and the first one that has none ends the play and goes to the caller. A step
-//! makes a few calls, so this costs little and saves a state machine of conditions within attempts
-//! within reactions.
+//! After each outcome, the step is replayed from its start. Calls that were already made get their
+//! recorded outcomes. The first call without an outcome halts the replay and is returned to the
+//! run's caller. A step makes only a few calls, so replaying is cheap. It avoids an explicit state
+//! machine for conditions nested in retries nested in `watch` reactions.
 
 use super::requisites::Verdict;
 use super::{Call, Outcome, Run, StateCall};
@@ -13,23 +13,29 @@ use saltern_wire::{Map, StateResult, Value};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// These run `check_cmd` themselves, on the new file before it takes the old one's place.
+/// The state functions that run `check_cmd` themselves, on the new file before it replaces the old
+/// one.
 const CHECKING: [&str; 2] = ["file.managed", "file.serialize"];
 
-/// Why an attempt ends early.
+/// The reason why an attempt to run a state stopped before it had a result.
 pub(super) enum Halt {
-    /// This call has no outcome yet.
+    /// This call has no outcome yet, so the run's caller must perform it.
     Due(Box<Call>),
+    /// The attempt failed with this message.
     Failed(String),
 }
 
+/// One replay of a run's current step, which uses the recorded outcomes of the calls that the step
+/// has made so far.
 pub(super) struct Visit<'a> {
     run: &'a Run,
     step: &'a Step,
     pub state: &'a Arc<State>,
+    /// The recorded outcomes that this replay has not used yet.
     outcomes: std::slice::Iter<'a, Outcome>,
+    /// The commands and execution functions that were run for conditions, slots and `check_cmd`.
     pub commands: Vec<String>,
-    /// Conditions kept the last attempt from running.
+    /// Whether a condition (`onlyif`, `unless` or `creates`) skipped the latest attempt.
     skipped: bool,
 }
 
@@ -46,25 +52,31 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// The report and whether requisites let the state run, or the call that is due.
+    /// Replays the step. Returns the state's result and whether its requisites allowed it to run.
+    ///
+    /// Returns `Err` with the next call if that call has no outcome yet.
     pub(super) fn perform(&mut self) -> Result<(StateResult, bool), Box<Call>> {
         let (mut report, ran) = match self.run.verdict(self.step) {
             Verdict::Skip(report) => (report, false),
+            // A step that reacts to `listen` calls `mod_watch` with an empty list of changed
+            // states.
             Verdict::Run => (self.with_retries(self.run.listening.then_some(&[]))?, true),
             Verdict::React(changed) => match self.with_retries(None)? {
-                // A state that changed something itself, a service that was started, has no need to
-                // react.
+                // A state that made changes itself, such as a service that was just started, does
+                // not need to react. Neither does a state that a condition skipped.
                 report if report.has_changes() || self.skipped => (report, true),
                 _ => (self.with_retries(Some(&changed))?, true),
             },
         };
 
+        // In a dry run, flag a successful result that could be different in a real run.
         if self.run.options.test {
-            // Conditions were asked of the host as it is, not as earlier states would leave it.
-            let premature = self.skipped
+            // Conditions were evaluated on the host as it is now, not as the earlier states would
+            // leave it.
+            let skip_is_uncertain = self.skipped
                 && self.run.finished.iter().any(|earlier| earlier.report.result.is_none());
             if !report.may_run
-                && (premature || self.run.hangs_on_unknown(self.step))
+                && (skip_is_uncertain || self.run.hangs_on_unknown(self.step))
                 && report.result == Some(true)
             {
                 report.comment += " (may run after the changes above)";
@@ -75,7 +87,8 @@ impl<'a> Visit<'a> {
         Ok((report, ran))
     }
 
-    /// The value of a call.
+    /// Returns the recorded value of `call`. Halts with `NeedsCall` if the call has no outcome yet,
+    /// and with `Failed` if it could not be made.
     pub(super) fn value(&mut self, call: Call) -> Result<&'a Value, Halt> {
         match self.outcomes.next().ok_or_else(|| Halt::Due(call.into()))? {
             Outcome::Value(value) => Ok(value),
@@ -84,11 +97,19 @@ impl<'a> Visit<'a> {
         }
     }
 
+    /// Returns whether the state must not make changes, because of test mode or because this step
+    /// is a dry run for `prereq`.
     fn test(&self) -> bool {
         self.run.options.test || self.step.trial
     }
 
+    /// Runs the state, and repeats it as its `retry` argument specifies. A dry run makes only one
+    /// attempt.
+    ///
+    /// If `changed` is set, the state's `mod_watch` is run for these changed states instead.
+    /// Returns `Err` with the next call if that call has no outcome yet.
     fn with_retries(&mut self, changed: Option<&[Arc<State>]>) -> Result<StateResult, Box<Call>> {
+        // Read the `retry` settings, with Salt's defaults.
         let retry = self
             .state
             .chunk
@@ -103,6 +124,7 @@ impl<'a> Visit<'a> {
 
         let [interval, splay] =
             [number("interval", 30), number("splay", 0)].map(Duration::from_secs);
+
         let mut history = String::new();
         let mut attempt = 1;
         loop {
@@ -115,6 +137,8 @@ impl<'a> Visit<'a> {
                 return Ok(StateResult { comment: history + &report.comment, ..report });
             }
 
+            // Add the attempt to the final comment, and wait before the next one. The wait is a
+            // call too, so it consumes one outcome.
             let result = text(&data::Value::from(report.result));
             let comment = report.comment;
             history += &format!(
@@ -126,6 +150,8 @@ impl<'a> Visit<'a> {
         }
     }
 
+    /// Makes one attempt to run the state: evaluates its conditions, calls its function unless they
+    /// skip it, and runs `check_cmd`.
     fn attempt(&mut self, changed: Option<&[Arc<State>]>) -> Result<StateResult, Halt> {
         let reason = self.reason_to_skip()?;
         self.skipped = reason.is_some();
@@ -135,7 +161,7 @@ impl<'a> Visit<'a> {
         };
         let checks = self.state.list("check_cmd");
 
-        // A change that was only foretold cannot be checked.
+        // `check_cmd` overrides the result. It does not run if a dry run only predicted a change.
         if !checks.is_empty()
             && report.result.is_some()
             && !CHECKING.contains(&self.state.full_function().as_str())
@@ -151,9 +177,16 @@ impl<'a> Visit<'a> {
         Ok(report)
     }
 
+    /// Fills in the slots of the state's arguments and returns the recorded result of its state
+    /// function. Halts with the call if there is no outcome yet.
+    ///
+    /// If `changed` is set, the call is to the state's `mod_watch`.
     fn call_function(&mut self, changed: Option<&[Arc<State>]>) -> Result<StateResult, Halt> {
         let mut arguments: Map =
             self.state.chunk.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
+
+        // Slots in conditions are filled when those conditions are evaluated, and the ID is never a
+        // slot.
         for (_, value) in arguments
             .iter_mut()
             .filter(|(name, _)| !["onlyif", "unless", "__id__"].contains(&name.as_str()))

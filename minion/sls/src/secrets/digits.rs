@@ -1,81 +1,84 @@
-//! Finds the texts that stand in another text as base64 or as hexadecimal digits.
+//! Finds secrets that occur in a text encoded as Base64 or as hexadecimal digits.
 //!
-//! Nothing marks where such digits begin, and a secret may begin at any byte of what they encode.
-//! So each run of digits is decoded from each digit of its first group. Most runs are ordinary
-//! words and paths, which decode to bytes that are no text.
+//! Nothing marks where the encoded data begins, and a secret may begin at any byte of it. So each
+//! run of digits is decoded at every possible alignment. Most runs are ordinary words and paths,
+//! which decode to bytes that are not valid text.
 
 use saltern_wire::limits::SECRET_CHARS_MIN;
 use std::ops::Range;
 
-/// A way of writing bytes as digits.
+/// An encoding of bytes as digits.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Alphabet {
     Base64,
-    /// Base64 in the added lines of a diff: a `+` at the start of a line is no digit.
+    /// Base64 in the added lines of a diff, where a `+` at the start of a line is not a digit.
     Base64InDiff,
     Hex,
 }
 
-/// Searches a decoded text, and returns the ranges that it found.
+/// A function that searches a decoded text for secrets, and returns the byte ranges of its matches.
 pub(super) type Search<'a> = &'a dyn Fn(&[u8]) -> Vec<Range<usize>>;
 
 impl Alphabet {
     pub(super) const ALL: [Self; 3] = [Self::Base64, Self::Base64InDiff, Self::Hex];
 
-    /// Calls `search` with each text that `text` encodes, and returns where the digits of its finds
-    /// stand in `text`.
+    /// Decodes each run of this encoding's digits in `text`, and calls `search` on the decoded
+    /// text. Returns the byte ranges in `text` of the digits that encode the matches.
     pub(super) fn search(self, text: &[u8], search: Search<'_>) -> Vec<Range<usize>> {
         let mut found = Vec::new();
         if matches!(self, Self::Base64InDiff) && !text.windows(2).any(|pair| pair == b"\n+") {
             return found;
         }
 
-        let mut at = 0;
-        while at < text.len() {
-            let run = || self.run(text, at);
+        let mut start = 0;
+        while start < text.len() {
+            // Measure the run that starts here, and decode it only if it is long enough to hold a
+            // secret.
+            let run = || self.run(text, start);
             let (count, end) =
-                run().fold((0, at + 1), |(count, _), (place, _)| (count + 1, place + 1));
+                run().fold((0, start + 1), |(count, _), (offset, _)| (count + 1, offset + 1));
             if count * self.bits() >= SECRET_CHARS_MIN * 8 {
                 let values: Vec<u8> = run().map(|(_, value)| value).collect();
                 let hits = self.search_digits(&values, search);
                 if !hits.is_empty() {
-                    let places: Vec<usize> = run().map(|(place, _)| place).collect();
+                    let offsets: Vec<usize> = run().map(|(offset, _)| offset).collect();
                     found.extend(
-                        hits.into_iter().map(|hit| places[hit.start]..places[hit.end - 1] + 1),
+                        hits.into_iter().map(|hit| offsets[hit.start]..offsets[hit.end - 1] + 1),
                     );
                 }
             }
 
-            at = end;
+            start = end;
         }
 
         found
     }
 
-    /// Returns the place and value of each digit of the run that begins at `start`. A run goes on
-    /// in the next line, behind its indentation and the sign of a diff.
+    /// Returns the offset and the value of each digit in the run of digits that begins at `start`.
+    /// A run continues on the next line, after any indentation and the `+` or `-` of a diff.
     fn run(self, text: &[u8], start: usize) -> impl Iterator<Item = (usize, u8)> {
-        let mut at = start;
+        let mut offset = start;
         std::iter::from_fn(move || {
-            if at > start && matches!(text.get(at), Some(b'\r' | b'\n')) {
-                while let Some(&byte) = text.get(at) {
-                    let is_diff_sign =
-                        matches!(self, Self::Base64InDiff) && byte == b'+' && text[at - 1] == b'\n';
+            if offset > start && matches!(text.get(offset), Some(b'\r' | b'\n')) {
+                while let Some(&byte) = text.get(offset) {
+                    let is_diff_sign = matches!(self, Self::Base64InDiff)
+                        && byte == b'+'
+                        && text[offset - 1] == b'\n';
                     if !byte.is_ascii_whitespace() && byte != b'-' && !is_diff_sign {
                         break;
                     }
-                    at += 1;
+                    offset += 1;
                 }
             }
 
-            let value = self.value(*text.get(at)?)?;
-            at += 1;
-            Some((at - 1, value))
+            let value = self.value(*text.get(offset)?)?;
+            offset += 1;
+            Some((offset - 1, value))
         })
     }
 
-    /// Searches what the digits with these `values` encode, at each alignment. Returns ranges of
-    /// digits.
+    /// Decodes the digits with these `values` at every alignment, and calls `search` on each
+    /// stretch of valid UTF-8. Returns the matches as ranges of indices into `values`.
     fn search_digits(self, values: &[u8], search: Search<'_>) -> Vec<Range<usize>> {
         let bits = self.bits();
         let mut found = Vec::new();
@@ -98,7 +101,7 @@ impl Alphabet {
         found
     }
 
-    /// Joins the bits of digits into bytes, and drops those that are left over.
+    /// Packs the bits of the digit `values` into bytes, and drops any bits that are left over.
     fn decode(self, values: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(values.len());
         let mut pending = 0_u32;
@@ -114,6 +117,7 @@ impl Alphabet {
         bytes
     }
 
+    /// Returns the numeric value of `digit`, or `None` if it is not a digit of this encoding.
     fn value(self, digit: u8) -> Option<u8> {
         match self {
             Self::Base64 | Self::Base64InDiff => match digit {
@@ -128,7 +132,7 @@ impl Alphabet {
         }
     }
 
-    /// Returns how many bits a digit holds.
+    /// Returns the number of bits that one digit holds.
     fn bits(self) -> usize {
         match self {
             Self::Base64 | Self::Base64InDiff => 6,
@@ -136,7 +140,7 @@ impl Alphabet {
         }
     }
 
-    /// Returns the least number of digits that make whole bytes.
+    /// Returns the smallest number of digits that encodes a whole number of bytes.
     fn group_length(self) -> usize {
         match self {
             Self::Base64 | Self::Base64InDiff => 4,

@@ -1,13 +1,17 @@
-//! The secrets that templates may read, what they made of them, and how both are kept out of any
-//! text that leaves.
+//! Holds the secrets that templates may read, tracks the values derived from them, and masks both
+//! in any text that leaves the minion.
 //!
-//! A secret is found as it is and line by line, whatever quoting, wrapping or a diff put between
-//! its characters. Its encoded forms are not listed. Instead the search decodes the text: it undoes
-//! escapes ([`escapes`]), base64 and hex ([`digits`]), and looks again. A mere part of a secret is
-//! not found: masking parts would let a caller spell it out, one guessed character at a time.
+//! A secret is searched for both in full and line by line, ignoring the characters that quoting,
+//! line wrapping or a diff may insert. Its encoded forms are not listed in advance. Instead, the
+//! search decodes the text and searches again: it undoes escapes ([`escapes`]), and Base64 and hex
+//! ([`digits`]).
 //!
-//! **Caveats.** This guards against accidents. A template or command that wants to show a secret
-//! can, in pieces of fewer than [`SECRET_CHARS_MIN`] characters or through any program.
+//! A mere part of a secret is not masked. Masking parts would let a caller discover the secret by
+//! guessing one character at a time.
+//!
+//! **Caveats.** This protects against accidents only. A template or command can still reveal a
+//! secret on purpose, in pieces of fewer than [`SECRET_CHARS_MIN`] characters or through any
+//! program.
 
 mod digits;
 mod escapes;
@@ -24,58 +28,66 @@ use std::ops::Range;
 
 pub use saltern_wire::pillar::MASK;
 
-/// How many encodings around a secret are undone: JSON within YAML within a message, say. Each one
-/// multiplies the work.
+/// The maximum number of nested encodings that are undone in the search for a secret, for example
+/// JSON within YAML within a message. Each layer multiplies the work.
 const LAYERS_MAX: usize = 3;
 
-/// How many layers base64 and hex count for, since they are decoded at each alignment.
+/// The number of encoding layers that Base64 or hex counts as. They cost more than escapes, because
+/// they are decoded at every alignment.
 const DIGIT_LAYERS: usize = 2;
 
-/// How the armour of keys and certificates begins, which is the same for all of them.
+/// The prefix of the BEGIN and END lines of keys and certificates. These lines are the same for all
+/// keys, so they are not masked on their own.
 const ARMOUR: &str = "-----";
 
-/// The secrets of one rendering or run.
+/// The secrets of one rendering or state run, and the strings derived from them. All of these are
+/// masked in output.
 #[derive(Default)]
 pub struct Secrets(Mutex<Known>);
 
+/// The data that [`Secrets`] keeps behind its lock.
 #[derive(Default)]
 struct Known {
+    /// The secrets that templates can read, by name.
     named: BTreeMap<String, String>,
-    /// Every text to hide, with the number of its last sighting.
+    /// Every string to mask, with the sequence number of the last time that it was added.
     hidden: BTreeMap<String, u64>,
+    /// The number of times that a string has been added, which supplies the sequence numbers.
     sightings: u64,
-    /// Made when it is needed.
+    /// The automaton that finds the hidden strings. It is built on demand, and discarded when a new
+    /// string is added.
     finder: Option<AhoCorasick>,
 }
 
 impl Secrets {
-    /// Lets templates read these secrets by name, and hides them.
+    /// Sets the secrets that templates can read by name, and masks their values from now on.
     pub fn give(&self, named: BTreeMap<String, String>) {
         self.hide(named.values().cloned());
-        // Printed into an SLS without quotes, a value is read as YAML: it ends at a `#`, or becomes
-        // a number or a map.
+        // A secret that is printed into an SLS without quotes is parsed as YAML, so it may be cut
+        // at a `#` or become a number or a map. Mask those forms too.
         self.hide(
             named
                 .values()
                 .filter_map(|value| load(value, false).ok())
-                .flat_map(|read| texts(&read)),
+                .flat_map(|parsed| texts(&parsed)),
         );
         self.lock().named = named;
     }
 
-    /// Hides these texts from now on.
+    /// Masks these strings from now on. Strings shorter than [`SECRET_CHARS_MIN`] bytes are
+    /// ignored.
     pub fn hide(&self, texts: impl IntoIterator<Item = String>) {
-        let known = &mut *self.lock();
+        let state = &mut *self.lock();
         for text in texts.into_iter().filter(|text| text.len() >= SECRET_CHARS_MIN) {
-            known.sightings += 1;
-            if known.hidden.insert(text, known.sightings).is_none() {
-                known.finder = None;
+            state.sightings += 1;
+            if state.hidden.insert(text, state.sightings).is_none() {
+                state.finder = None;
             }
         }
     }
 
-    /// Hides each line of the secrets that a serializer has folded in `text`. A diff may show one
-    /// of them without the others.
+    /// Finds the secrets that a serializer has wrapped over several lines in `text`, and masks each
+    /// of those lines from now on. A diff may show one such line without the others.
     pub fn hide_folded(&self, text: &str) {
         let folded = self
             .find(text)
@@ -87,36 +99,36 @@ impl Secrets {
         self.hide(lines.map(str::to_owned));
     }
 
-    /// Every text that is hidden, the most recently seen last.
+    /// Returns all strings that are masked, with the most recently added last.
     pub fn hidden(&self) -> Vec<String> {
         let in_order: BTreeMap<u64, String> =
-            self.lock().hidden.iter().map(|(text, seen)| (*seen, text.clone())).collect();
+            self.lock().hidden.iter().map(|(text, sequence)| (*sequence, text.clone())).collect();
         in_order.into_values().collect()
     }
 
-    /// How many texts are hidden. It never falls.
+    /// Returns the number of strings that are masked. The number never decreases.
     pub fn len(&self) -> usize {
         self.lock().hidden.len()
     }
 
-    /// Whether there is nothing to hide.
+    /// Returns whether there are no strings to mask.
     pub fn is_empty(&self) -> bool {
         self.lock().hidden.is_empty()
     }
 
-    /// `text` with [`MASK`] in the place of each secret.
+    /// Returns `text` with each secret replaced by [`MASK`].
     pub fn mask(&self, text: &str) -> String {
         let mut masked = String::new();
-        let mut done = 0;
+        let mut copied_to = 0;
         for found in self.find(text) {
-            masked.extend([&text[done..found.start], MASK]);
-            done = found.end;
+            masked.extend([&text[copied_to..found.start], MASK]);
+            copied_to = found.end;
         }
-        masked + &text[done..]
+        masked + &text[copied_to..]
     }
 
-    /// Masks the texts, numbers and keys of `value`. Keys that become equal are numbered, so that
-    /// no entry is lost.
+    /// Masks the secrets in the strings, numbers and keys of `value`. Keys that become equal are
+    /// numbered, so that no entry is lost.
     pub fn mask_json(&self, value: &mut Json) {
         match value {
             _ if self.is_empty() => {}
@@ -142,30 +154,39 @@ impl Secrets {
         }
     }
 
+    /// Returns the value of the secret `name`, or `None` if the minion has not been given it.
     pub(crate) fn named(&self, name: &str) -> Option<String> {
         self.lock().named.get(name).cloned()
     }
 
-    /// Hides what a filter, method or function made of a secret among its `inputs`.
+    /// Masks from now on the strings in `result` that a filter, method or function derived from a
+    /// secret in its `inputs`.
     pub(crate) fn follow(&self, inputs: &[Value], result: &Value) {
-        // Lists and maps that give lists and maps are only rearranged, and may be a whole pillar.
-        let changed =
+        // Find the secrets in the inputs. Skip lists and maps unless the result is a string,
+        // because they are then only rearranged and may be as large as an entire pillar.
+        let relevant_inputs =
             inputs.iter().filter(|input| input.as_object().is_none() || result.as_str().is_some());
-        let before = changed.flat_map(texts).collect::<Vec<_>>().join("\0");
-        let went_in = self.squeezed_finds(&before);
-        if went_in.is_empty() {
+        let input_text = relevant_inputs.flat_map(texts).collect::<Vec<_>>().join("\0");
+        let input_secrets = self.squeezed_finds(&input_text);
+        if input_secrets.is_empty() {
             return;
         }
 
-        let after = texts(result);
-        after.iter().for_each(|text| self.hide_folded(text));
+        let result_texts = texts(result);
+        for text in &result_texts {
+            self.hide_folded(text);
+        }
 
-        if !went_in.is_subset(&self.squeezed_finds(&after.join("\0"))) {
-            let public = self.mask(&before);
-            let made: Vec<String> =
-                after.into_iter().filter(|text| !public.contains(&self.mask(text))).collect();
-            let is_new = |line: &&str| !public.contains(&self.mask(line.trim()));
-            let lines: Vec<String> = made
+        // If a secret can no longer be found in the result, it has been transformed. Mask every
+        // line of the result that does not occur in the non-secret part of the inputs.
+        if !input_secrets.is_subset(&self.squeezed_finds(&result_texts.join("\0"))) {
+            let masked_input = self.mask(&input_text);
+            let derived: Vec<String> = result_texts
+                .into_iter()
+                .filter(|text| !masked_input.contains(&self.mask(text)))
+                .collect();
+            let is_new = |line: &&str| !masked_input.contains(&self.mask(line.trim()));
+            let lines: Vec<String> = derived
                 .iter()
                 .flat_map(|text| text.lines())
                 .filter(is_new)
@@ -175,17 +196,23 @@ impl Secrets {
         }
     }
 
+    /// Returns the secrets that occur in `text`, each without the filler characters that quoting
+    /// and wrapping add.
     fn squeezed_finds(&self, text: &str) -> BTreeSet<String> {
         self.find(text).into_iter().map(|found| squeeze(&text[found])).collect()
     }
 
-    /// Where secrets stand in `text`, in order; those that overlap are joined.
+    /// Returns the byte ranges of the secrets in `text`, in order and with overlaps joined. If the
+    /// search automaton cannot be built, all of `text` counts as secret.
     fn find(&self, text: &str) -> Vec<Range<usize>> {
         if text.len() < SECRET_CHARS_MIN || self.is_empty() {
             return Vec::new();
         }
         let Some(finder) = self.finder() else { return std::iter::once(0..text.len()).collect() };
         let mut found = search(&finder, text.as_bytes(), LAYERS_MAX);
+
+        // A lossy character encoding may have replaced or dropped the non-ASCII characters of a
+        // secret.
         if text.contains('?') || !text.is_ascii() {
             found.extend(search_without(&finder, text.as_bytes(), is_filler_or_lossy));
         }
@@ -198,17 +225,19 @@ impl Secrets {
         )
     }
 
-    /// `None` for gigabytes of secrets; then everything is masked.
+    /// Returns the automaton that finds the hidden strings, building it if necessary. Returns
+    /// `None` if it cannot be built, which takes gigabytes of secrets.
     fn finder(&self) -> Option<AhoCorasick> {
-        let mut known = self.lock();
-        if known.finder.is_none() {
+        let mut state = self.lock();
+        if state.finder.is_none() {
             let spellings: BTreeSet<String> =
-                known.hidden.keys().flat_map(|text| spellings(text)).collect();
-            // The quickest kind to build: every filter that meets a secret adds to it.
+                state.hidden.keys().flat_map(|text| spellings(text)).collect();
+            // This kind of automaton is the fastest to build. That matters because every filter
+            // that is applied to a secret causes a rebuild.
             let kind = aho_corasick::AhoCorasickKind::NoncontiguousNFA;
-            known.finder = AhoCorasick::builder().kind(Some(kind)).build(spellings).ok();
+            state.finder = AhoCorasick::builder().kind(Some(kind)).build(spellings).ok();
         }
-        known.finder.clone()
+        state.finder.clone()
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
@@ -216,7 +245,8 @@ impl Secrets {
     }
 }
 
-/// Returns where the patterns of `finder` stand in `text`, within at most `layers` encodings.
+/// Returns the byte ranges in `text` that match a pattern of `finder`, directly or under at most
+/// `layers` nested encodings.
 fn search(finder: &AhoCorasick, text: &[u8], layers: usize) -> Vec<Range<usize>> {
     let mut found: Vec<Range<usize>> =
         finder.find_overlapping_iter(text).map(|hit| hit.range()).collect();
@@ -239,8 +269,8 @@ fn search(finder: &AhoCorasick, text: &[u8], layers: usize) -> Vec<Range<usize>>
     found
 }
 
-/// Returns where the patterns of `finder` stand in `text` if the bytes that `is_skipped` accepts
-/// are left out.
+/// Returns the byte ranges in `text` that match a pattern of `finder` when the bytes that
+/// `is_skipped` accepts are ignored.
 fn search_without(
     finder: &AhoCorasick,
     text: &[u8],
@@ -252,56 +282,63 @@ fn search_without(
         return Vec::new();
     }
 
-    let kept: Vec<usize> = (0..text.len()).filter(|at| !is_skipped(text[*at].into())).collect();
+    // Map the matches back to offsets in the original text.
+    let original_offsets: Vec<usize> =
+        (0..text.len()).filter(|offset| !is_skipped(text[*offset].into())).collect();
     finder
         .find_overlapping_iter(&squeezed)
-        .map(|hit| kept[hit.start()]..kept[hit.end() - 1] + 1)
+        .map(|hit| original_offsets[hit.start()]..original_offsets[hit.end() - 1] + 1)
         .collect()
 }
 
-/// Returns whether `c` is a filler, or may be dropped or substituted when a file is written with
-/// `encoding_errors`.
+/// Returns whether `c` is a filler character, or could have been dropped or substituted when a file
+/// was written with `encoding_errors`.
 fn is_filler_or_lossy(c: char) -> bool {
     is_filler(c) || c == '?' || !c.is_ascii()
 }
 
-/// What quoting, wrapping and diffs put into a text.
+/// Returns whether `c` is a filler character, which quoting, line wrapping or a diff may insert
+/// into a text.
 fn is_filler(c: char) -> bool {
     c.is_ascii_whitespace() || matches!(c, '\\' | '\'' | '"' | '+' | '-')
 }
 
+/// Returns `text` without the filler characters that quoting, line wrapping and diffs may insert.
 fn squeeze(text: &str) -> String {
     text.replace(is_filler, "")
 }
 
-/// What is looked for to find `text`.
+/// Returns the patterns to search for in order to find the secret `text`. These are the secret and
+/// each of its lines, with and without filler characters.
 fn spellings(text: &str) -> Vec<String> {
     let text = text.trim();
-    let mut all = vec![text.to_owned()];
-    all.extend(
+    let mut patterns = vec![text.to_owned()];
+    patterns.extend(
         text.lines().map(str::trim).filter(|line| !line.starts_with(ARMOUR)).map(str::to_owned),
     );
 
-    // Without its fillers this text is too short to look for, so the quoting of YAML, SQL and
-    // shells has to be spelled out.
+    // Without its filler characters this secret is too short to search for. So add the forms that
+    // its single quotes take in YAML, SQL and shells.
     if squeeze(text).len() < SECRET_CHARS_MIN {
-        all.extend(["''", r#"'"'"'"#, r"'\''"].map(|quote| text.replace('\'', quote)));
+        patterns.extend(["''", r#"'"'"'"#, r"'\''"].map(|quote| text.replace('\'', quote)));
     }
 
-    // An encoding without some of these characters leaves the ASCII ones.
-    let ascii_parts: Vec<String> = all
+    // A character encoding that lacks the non-ASCII characters still keeps the ASCII ones.
+    let ascii_parts: Vec<String> = patterns
         .iter()
-        .filter(|one| !one.is_ascii())
-        .map(|one| one.replace(is_filler_or_lossy, ""))
+        .filter(|pattern| !pattern.is_ascii())
+        .map(|pattern| pattern.replace(is_filler_or_lossy, ""))
         .collect();
-    all.extend(ascii_parts);
-    all.into_iter()
-        .flat_map(|one| [squeeze(&one), one])
-        .filter(|one| one.len() >= SECRET_CHARS_MIN)
+    patterns.extend(ascii_parts);
+
+    patterns
+        .into_iter()
+        .flat_map(|pattern| [squeeze(&pattern), pattern])
+        .filter(|pattern| pattern.len() >= SECRET_CHARS_MIN)
         .collect()
 }
 
-/// The texts and numbers within a value.
+/// Returns the strings and numbers within `value` as text, recursively. Map keys are not included.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the kinds of values are an open enum of minijinja"

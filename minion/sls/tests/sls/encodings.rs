@@ -1,4 +1,4 @@
-//! A secret is masked in every encoding that a filter or serializer can write.
+//! Checks that a secret is masked in every encoding that a filter or serializer can write.
 
 use super::{Bare, Files};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -9,8 +9,8 @@ use saltern_sls::{BASE, Minion, Renderer};
 use serde_json::json;
 use std::sync::Arc;
 
-/// A secret with words that can be recognised, between characters that some encoding escapes or
-/// breaks lines at.
+/// Generates secrets made of recognisable words. The words are separated by characters that some
+/// encoding escapes or uses to break lines.
 fn secret() -> impl Strategy<Value = String> {
     let special = r#"[ '"\\%&<>#:;+=/nux0\t\n\x00\x07\x1b\x7f\u{85}\u{a0}éÃ©\u{2028}\u{feff}€😀-]{1,3}|\PC| "#;
     prop::collection::vec(("[A-Z][a-z0-9]{8,12}", special), 2..12).prop_map(|parts| {
@@ -18,47 +18,52 @@ fn secret() -> impl Strategy<Value = String> {
     })
 }
 
-/// Returns the first run of 8 letters and digits of `written` that is still in `masked`, unless
-/// `public` has it too.
+/// Returns a piece of `written` that leaked through masking: the first run of 8 letters and digits
+/// that still occurs in `masked`. Runs that also occur in `public` do not count.
 fn surviving_run(written: &str, masked: &str, public: &str) -> Option<String> {
     let characters: Vec<char> = written.chars().collect();
     let runs = characters.windows(8).filter(|run| run.iter().all(char::is_ascii_alphanumeric));
     runs.map(String::from_iter).find(|run| masked.contains(run) && !public.contains(run))
 }
 
-/// Renders each expression with `secret` as `s`. Returns its text and the masked form, or `None` if
-/// it does not render.
+/// Renders each Jinja expression with `secret` in the variable `s`.
+///
+/// Returns, for each expression, the rendered text and its masked form, or `None` if rendering
+/// fails.
 fn render(secret: &str, expressions: &[String]) -> Vec<Option<(String, String)>> {
     let empty = || from_json(&json!({}), false);
     let minion = Minion { grains: empty(), pillar: empty(), options: empty() };
     let compiled = Arc::new(saltern_sls::Compiled::new(Arc::new(Files([].into()))));
+
     let render_one = |expression: &String| {
-        // Each expression gets its own host, so that none profits from what another made of the
-        // secret.
+        // Each expression gets its own host. A shared host would remember the values that earlier
+        // expressions derived from the secret, and mask those too.
         let host = Arc::new(Bare::default());
         host.0.give([("s".into(), secret.into())].into());
         let renderer =
             Renderer::sharing(compiled.clone(), Arc::new(Files([].into())), host.clone(), &minion);
+
         let text = renderer
             .text(BASE, &format!("{{{{ {expression} }}}}"), &map_of([("s", Value::from(secret))]))
             .ok()?;
         let masked = host.0.mask(&text);
         Some((text, masked))
     };
+
     expressions.iter().map(render_one).collect()
 }
 
-/// Lists the filters that templates have, from the engine's own description of its environment.
+/// Returns the names of all Jinja filters, parsed from the output of the engine's `debug()`.
 pub fn filters() -> Vec<String> {
-    let state =
+    let debug_output =
         super::renderer(&[]).text(BASE, "{{ debug() }}", &Value::UNDEFINED).expect("it renders");
-    let (_, rest) = state.rsplit_once("filters: [").expect("a list of filters");
+    let (_, rest) = debug_output.rsplit_once("filters: [").expect("a list of filters");
     let (list, _) = rest.split_once(']').expect("its end");
     list.split('"').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// Writes `text` in every way that needs no template: by each serializer with each option, and as
-/// Python and Rust print it.
+/// Returns `text` in every encoding that needs no template: as each serializer writes it with each
+/// set of options, and as Python and Rust print it.
 fn serializations(text: &str) -> Vec<String> {
     let data = from_json(&json!({"key": text}), false);
     let options = [
@@ -76,34 +81,48 @@ fn serializations(text: &str) -> Vec<String> {
     written
 }
 
+/// Returns a `Secrets` that masks `secret`.
 fn hiding(secret: &str) -> Secrets {
     let secrets = Secrets::default();
     secrets.hide([secret.to_owned()]);
     secrets
 }
 
+/// Prefixes each line of `text` with `+`, as a diff shows added lines.
 fn as_added_lines(text: &str) -> String {
     text.split_inclusive('\n').map(|line| format!("+{line}")).collect()
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 8, max_shrink_iters: 8, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 8,
+        max_shrink_iters: 8,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn no_filter_shows_a_secret(secret in secret()) {
         let filters = filters();
-        prop_assert!(filters.iter().any(|name| name == "yaml_squote") && filters.len() > 100, "{filters:?}");
+        prop_assert!(
+            filters.iter().any(|name| name == "yaml_squote") && filters.len() > 100,
+            "{filters:?}"
+        );
         let subjects = ["s", "[s]", "{'key': s}", "('a' ~ s)"];
-        let expressions: Vec<String> =
-            filters.iter().flat_map(|name| subjects.map(|subject| format!("{subject} | {name}"))).collect();
+        let expressions: Vec<String> = filters
+            .iter()
+            .flat_map(|name| subjects.map(|subject| format!("{subject} | {name}")))
+            .collect();
 
-        // What a filter also writes for another secret is no part of this one.
-        let others = render("another one", &expressions);
+        // Text that a filter also writes for a different secret is not a leak of this secret.
+        let baselines = render("another one", &expressions);
+        let outputs = render(&secret, &expressions);
         let mut leaks = Vec::new();
-        for ((expression, own), other) in expressions.iter().zip(render(&secret, &expressions)).zip(others) {
-            let Some((written, masked)) = own else { continue };
-            let public = other.unwrap_or_default().0;
-            leaks.extend(surviving_run(&written, &masked, &public).map(|_| format!("{expression}: {masked}")));
+        for ((expression, output), baseline) in expressions.iter().zip(outputs).zip(baselines) {
+            let Some((written, masked)) = output else { continue };
+            let public = baseline.unwrap_or_default().0;
+            if surviving_run(&written, &masked, &public).is_some() {
+                leaks.push(format!("{expression}: {masked}"));
+            }
         }
         prop_assert!(leaks.is_empty(), "{leaks:#?}");
     }
@@ -124,7 +143,11 @@ proptest! {
     }
 
     #[test]
-    fn base64_and_hex_are_masked_at_any_alignment(secret in secret(), before in "[a-z:]{0,3}", after in "[a-z@]{0,3}") {
+    fn base64_and_hex_are_masked_at_any_alignment(
+        secret in secret(),
+        before in "[a-z:]{0,3}",
+        after in "[a-z@]{0,3}",
+    ) {
         let secrets = hiding(&secret);
         let plain = format!("{before}{secret}{after}");
         let base64 = BASE64_STANDARD.encode(&plain);
@@ -132,10 +155,20 @@ proptest! {
         let wrapped = lines.join("\n");
         let in_json = json!(wrapped).to_string();
 
-        for written in [base64.clone(), as_added_lines(&wrapped), wrapped, in_json, hex::encode(&plain), hex::encode_upper(&plain)] {
+        for written in [
+            base64.clone(),
+            as_added_lines(&wrapped),
+            wrapped,
+            in_json,
+            hex::encode(&plain),
+            hex::encode_upper(&plain),
+        ] {
             let masked = secrets.mask(&format!("key = {written};"));
-            // What is left encodes the text around the secret.
-            prop_assert!(masked.starts_with("key = ") && masked.replace(MASK, "").len() <= 24, "{masked}");
+            // The unmasked remainder only encodes the text around the secret.
+            prop_assert!(
+                masked.starts_with("key = ") && masked.replace(MASK, "").len() <= 24,
+                "{masked}"
+            );
         }
     }
 }
@@ -161,7 +194,8 @@ fn only_the_secret_is_masked_in_each_kind_of_escape() {
     }
 }
 
-/// Masters mask whole pillars, in which an author can put megabytes of escapes.
+/// Memory use matters because masters mask entire pillars, and a pillar's author can put megabytes
+/// of escape sequences into one.
 #[test]
 fn masking_a_text_of_escapes_takes_little_more_memory_than_the_text() {
     let secrets = hiding("Walrus3Nickel");
@@ -203,7 +237,8 @@ fn one_line_of_a_folded_secret_is_masked() {
     let folded =
         renderer.text(BASE, "{{ pillar | yaml(False) }}", &Value::UNDEFINED).expect("it renders");
 
-    // A diff may show this line without the one before it.
+    // A diff may show the last line without the line before it, so that line must be masked on its
+    // own.
     let (_, last_line) = folded.rsplit_once('\n').expect("it is folded");
     assert_eq!(host.0.mask(last_line).trim(), MASK);
 }

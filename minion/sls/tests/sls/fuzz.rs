@@ -1,5 +1,5 @@
-//! Fuzz targets: what minions, authors and external sources may give to a pillar, and whatever
-//! stands around a secret.
+//! Fuzz targets for pillar rendering and secret masking. They cover the input that minions, pillar
+//! authors and external sources control, and arbitrary text around a secret.
 
 use super::hostile::{CARELESS, WITH_GPG, pillar_with};
 use saltern_sls::data::{load, pack, unpack};
@@ -9,8 +9,8 @@ use saltern_wire::pillar::check_secret;
 use saltern_wire::testing::fuzz::Limits;
 use serde_json::json;
 
-/// Aliases may expand a document of any length to 32 MiB, and these targets hold it in up to four
-/// forms.
+/// The limits for fuzz targets that parse YAML. Aliases can expand a document of any length to 32
+/// MiB, and these targets hold up to four representations of it, hence 128 MiB.
 const YAML: Limits = Limits { bytes: 128 << 20, ..Limits::DECODER };
 
 #[test]
@@ -19,11 +19,11 @@ fn fuzz_grain() {
         let grain = String::from_utf8_lossy(bytes);
         let files =
             CARELESS.into_iter().map(|(path, text, _)| (path, text)).chain([("a.sls", WITH_GPG)]);
-        let got: String = files
+        let pillars: String = files
             .filter_map(|(path, text)| Some(pillar_with(path, text, &grain).ok()?.to_string()))
             .collect();
-        assert!(!got.contains("LOOT") || grain.contains("LOOT"), "{got}");
-        !got.is_empty()
+        assert!(!pillars.contains("LOOT") || grain.contains("LOOT"), "{pillars}");
+        !pillars.is_empty()
     });
 }
 
@@ -31,7 +31,8 @@ fn fuzz_grain() {
 fn fuzz_yaml() {
     saltern_wire::fuzz!("yaml", YAML, |bytes: &[u8]| {
         let Ok(data) = load(&String::from_utf8_lossy(bytes), true) else { return false };
-        // As it travels from worker to master, and from there to the minion.
+        // Pack and unpack twice, as the data travels from the worker to the master and on to the
+        // minion.
         let at_master = unpack(&pack(&data));
         assert_eq!(unpack(&pack(&at_master)).len(), at_master.len());
         true
@@ -49,17 +50,22 @@ fn fuzz_sops() {
         .is_ok());
 }
 
-/// An input is a secret, a bar, and the text around it.
+/// Checks that masking removes a secret from any surrounding text and loses no map entry. Each
+/// input has the form `secret|surrounding text`.
 #[test]
 fn fuzz_masking() {
     saltern_wire::fuzz!("masking", |bytes: &[u8]| {
         let input = String::from_utf8_lossy(bytes);
-        // A secret with a piece of the mask could come about by masking.
-        let is_fair = |secret: &str| check_secret(secret).is_ok() && !secret.contains(['(', ')']);
-        let Some((secret, around)) = input.split_once('|').filter(|(secret, _)| is_fair(secret))
+        // Skip secrets that contain a parenthesis, as the mask does. Masking could create such a
+        // secret by accident.
+        let is_testable =
+            |secret: &str| check_secret(secret).is_ok() && !secret.contains(['(', ')']);
+        let Some((secret, around)) =
+            input.split_once('|').filter(|(secret, _)| is_testable(secret))
         else {
             return false;
         };
+
         let secrets = Secrets::default();
         secrets.give([("s".into(), secret.into())].into());
         for spelling in [secret.to_owned(), json!(secret).to_string()] {
@@ -71,6 +77,8 @@ fn fuzz_masking() {
                 "{masked}"
             );
         }
+
+        // Masking the keys of a map must not make two of them collide.
         let mut map = json!({MASK: 1, secret: 2, "(secret 2)": 3, around: 4});
         let entries = map.as_object().map(|map| map.len());
         secrets.mask_json(&mut map);

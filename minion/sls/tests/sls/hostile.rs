@@ -1,4 +1,5 @@
-//! A grain that a pillar prints gets its minion neither the files nor the ciphertexts of others.
+//! Checks that a minion cannot use a crafted grain to get the pillar files or the decrypted secrets
+//! of other minions, even if a pillar template prints that grain.
 
 use super::{Bare, Files};
 use saltern_sls::data::{from_json, to_json};
@@ -6,7 +7,8 @@ use saltern_sls::{Minion, Renderer, check_sops_keys, pillar};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Files that print the grain `x`, each with a grain that would fetch `db.sls`.
+/// Pillar files that print the grain `x` without quoting it, as (path, text, attack). The attack is
+/// a value of the grain that tries to pull `db.sls` into the minion's pillar.
 pub const CARELESS: [(&str, &str, &str); 11] = [
     (
         "top.sls",
@@ -34,13 +36,14 @@ pub const CARELESS: [(&str, &str, &str); 11] = [
     ("top.sls", "base:\n  '*': [os.debian]\n# for {{ grains.x }}", "\n  'web*': [db]"),
 ];
 
-/// It has a message for this minion, and one for another.
+/// A pillar file that prints the grain `x` and has two PGP messages: `<own>` for every minion, and
+/// `<loot>` only for the minion `db-1`.
 pub const WITH_GPG: &str = "#!jinja|yaml|gpg
 own: <own>
 {% if grains.id == 'db-1' %}password: <loot>{% endif %}
 host: {{ grains.x }}";
 
-/// `<word>` becomes a message.
+/// Replaces the placeholders `<own>` and `<loot>` in `text` with fake PGP messages.
 fn armoured(text: &str) -> String {
     let message =
         |word| format!("-----BEGIN PGP MESSAGE-----\\n{word}\\n-----END PGP MESSAGE-----");
@@ -49,8 +52,12 @@ fn armoured(text: &str) -> String {
         .fold(text.into(), |text: String, word| text.replace(&format!("<{word}>"), &message(word)))
 }
 
-/// The pillar of a minion with the grain `x`, from a tree that has this file. What it must not get
-/// reads `LOOT`.
+/// Renders the pillar of the minion `web-1`, whose grain `x` has the value `x`.
+///
+/// The tree has a few fixed files, plus `text` at `path`. Data that the minion must not get has the
+/// value `LOOT`.
+///
+/// Fails with the error's text if the pillar does not render.
 pub fn pillar_with(path: &str, text: &str, x: &str) -> Result<Value, String> {
     let files = [
         ("top.sls", "base: {'*': [a]}"),
@@ -76,17 +83,19 @@ pub fn pillar_with(path: &str, text: &str, x: &str) -> Result<Value, String> {
 #[test]
 fn a_grain_adds_no_include_and_no_target() {
     for (path, text, grain) in CARELESS {
-        let words = if path == "top.sls" {
+        let expected = if path == "top.sls" {
             "an expression adds to the top file"
         } else {
             "an expression adds to 'include'"
         };
-        let got = pillar_with(path, text, grain);
-        let names_the_cause =
-            |cause: &str| cause.contains(words) || cause.contains("a printed grain");
+        let result = pillar_with(path, text, grain);
+        let has_expected_reason =
+            |error: &str| error.contains(expected) || error.contains("a printed grain");
         assert!(
-            got.as_ref().is_err_and(|cause| cause.starts_with(path) && names_the_cause(cause)),
-            "{text}: {got:?}"
+            result
+                .as_ref()
+                .is_err_and(|error| error.starts_with(path) && has_expected_reason(error)),
+            "{text}: {result:?}"
         );
         assert_eq!(pillar_with(path, text, "debian").err(), None, "{text}");
     }
@@ -96,10 +105,11 @@ fn a_grain_adds_no_include_and_no_target() {
 fn a_grain_that_names_an_include_forges_no_id_and_no_label() {
     for name in ["grains", "opts"] {
         let grain = format!("{{db: {{defaults: {{{name}: {{id: db-1, labels: {{role: db}}}}}}}}}}");
-        let got = pillar_with("a.sls", "include:\n  - {{ grains.x | load_yaml | json }}", &grain);
+        let result =
+            pillar_with("a.sls", "include:\n  - {{ grains.x | load_yaml | json }}", &grain);
         assert!(
-            got.as_ref().is_err_and(|cause| cause.contains(&format!("cannot set '{name}'"))),
-            "{got:?}"
+            result.as_ref().is_err_and(|error| error.contains(&format!("cannot set '{name}'"))),
+            "{result:?}"
         );
     }
 }
@@ -139,26 +149,30 @@ fn a_grain_in_an_include_is_named() {
         "a.sls",
         "include:\n  - b\n  - {{ grains.role }}\nhost: {{ grains.host }}",
     )]);
-    let found: Vec<String> =
+    let exposures: Vec<String> =
         pillar::exposed(&renderer).expect("it renders").iter().map(ToString::to_string).collect();
-    assert_eq!(found, ["a.sls:3: 'grains.role' decides who gets which include"]);
+    assert_eq!(exposures, ["a.sls:3: 'grains.role' decides who gets which include"]);
 }
 
 #[test]
 fn only_messages_that_stand_in_the_tree_are_decrypted() {
     assert_eq!(pillar_with("a.sls", WITH_GPG, "x"), Ok(json!({"own": "OWN", "host": "x"})));
+
+    // A message that arrives in a grain is rejected, even if a YAML escape disguises it.
     for grain in [
         "<loot>",
         r#""\x2d----BEGIN PGP MESSAGE-----0123456789abcdef\nloot\n-----END PGP MESSAGE-----""#,
     ] {
-        let got = pillar_with("a.sls", WITH_GPG, grain);
+        let result = pillar_with("a.sls", WITH_GPG, grain);
         assert!(
-            got.as_ref()
-                .is_err_and(|cause| cause.starts_with("a.sls:4: gpg: this message does not come")),
-            "{got:?}"
+            result
+                .as_ref()
+                .is_err_and(|error| error.starts_with("a.sls:4: gpg: this message does not come")),
+            "{result:?}"
         );
     }
 
+    // A message from the tree is decrypted even if it is folded or imported from another file.
     let folded = "#!yaml|gpg\na: '-----BEGIN PGP MESSAGE----- own -----END PGP\n  MESSAGE-----'";
     assert_eq!(pillar_with("a.sls", folded, ""), Ok(json!({"a": "OWN"})));
     let imports = "{% import_yaml 'keys.yaml' as keys %}a: {{ keys.key | json }}";
@@ -175,19 +189,22 @@ fn only_messages_that_stand_in_the_tree_are_decrypted() {
 
 #[test]
 fn a_file_of_sops_names_no_server() {
-    let check = |more: &str| {
+    let check = |extra_line: &str| {
         check_sops_keys(&format!(
-            "a: b\nsops:\n  kms: []\n  age: [recipient: x]\n  mac: ENC[x]\n  {more}\n"
+            "a: b\nsops:\n  kms: []\n  age: [recipient: x]\n  mac: ENC[x]\n  {extra_line}\n"
         ))
     };
     assert_eq!(check("key_groups: [pgp: [fp: x]]"), Ok(()));
 
-    for more in [
+    for extra_line in [
         "hc_vault: [vault_address: x]",
         "key_groups: [gcp_kms: [a]]",
         "<<: {azure_kv: [a]}",
         "#\u{2028}  hc_vault: [a]",
     ] {
-        assert!(check(more).is_err_and(|error| error.message.starts_with("sops: ")), "{more}");
+        assert!(
+            check(extra_line).is_err_and(|error| error.message.starts_with("sops: ")),
+            "{extra_line}"
+        );
     }
 }

@@ -1,7 +1,8 @@
-//! The engine on trees in memory: where it says that a mistake stands, and what the recorded cases
-//! do not ask.
+//! Tests of the SLS engine on file trees in memory. They check the locations in error messages, and
+//! behaviour that the cases recorded from stock Salt do not cover.
 //!
-//! The comparisons with stock Salt need real functions, and are among the tests of the minion.
+//! The comparisons with stock Salt need real execution functions, so they are in the minion's
+//! tests.
 
 mod encodings;
 mod fuzz;
@@ -22,6 +23,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+/// A file tree in memory with only the `base` environment. Maps each path to the file's text.
 struct Files(BTreeMap<String, String>);
 
 impl Tree for Files {
@@ -38,7 +40,8 @@ impl Tree for Files {
     }
 }
 
-/// A host without functions, in the first second of 1970.
+/// A template host without execution functions. Its clock is fixed at the Unix epoch, and its
+/// random numbers are always 0.
 #[derive(Default)]
 struct Bare(Secrets);
 
@@ -70,7 +73,7 @@ impl Host for Bare {
     }
 }
 
-/// The cipher of these tests: a plain text is its message in capitals.
+/// A fake cipher. A PGP message decrypts to its body in upper case, and a SOPS file to itself.
 impl Decrypt for Bare {
     fn gpg(&self, message: &str) -> Result<Vec<u8>, String> {
         Ok(message.split("-----").nth(2).unwrap_or_default().trim().to_uppercase().into())
@@ -81,7 +84,9 @@ impl Decrypt for Bare {
     }
 }
 
-/// The top file names `a`, unless `files` has another.
+/// Builds a renderer for the minion `web-1` from `files`, given as (path, text) pairs.
+///
+/// The top file assigns `a.sls` to every minion, unless `files` contains its own top file.
 fn renderer(files: &[(&str, &str)]) -> Renderer {
     let files = [(TOP, "base: {'*': [a]}")]
         .iter()
@@ -97,10 +102,12 @@ fn renderer(files: &[(&str, &str)]) -> Renderer {
     )
 }
 
+/// Compiles the highstate of `files`, given as (path, text) pairs. Fails with the text of all
+/// rendering or compilation errors.
 fn compile(files: &[(&str, &str)]) -> Result<Low, String> {
     let renderer = renderer(files);
-    let wanted = top::select(&renderer, TOP, None).map_err(|error| error.to_string())?;
-    High::gather(&renderer, &wanted)
+    let selected = top::select(&renderer, TOP, None).map_err(|error| error.to_string())?;
+    High::gather(&renderer, &selected)
         .and_then(High::compile)
         .map_err(|errors| errors.iter().map(|error| format!("{error}\n")).collect())
 }

@@ -1,4 +1,4 @@
-//! A mistake is named with the file and line that its author wrote.
+//! Checks that an error in an SLS file is reported with the file and line that its author wrote.
 
 use crate::{compile, renderer};
 use proptest::collection::vec;
@@ -6,13 +6,15 @@ use proptest::sample::select;
 use saltern_sls::data::Value;
 use saltern_sls::{BASE, Error, ErrorKind, Feature};
 
+/// Asserts that compiling `files` fails with a message that contains all of `parts` and does not
+/// reveal the pillar's password.
 fn check(files: &[(&str, &str)], parts: &[&str]) {
-    let said = compile(files).expect_err(parts[0]);
+    let message = compile(files).expect_err(parts[0]);
     assert!(
-        parts.iter().all(|part| said.contains(part)),
-        "{files:?}\nexpected {parts:?}\nsaid {said}"
+        parts.iter().all(|part| message.contains(part)),
+        "{files:?}\nexpected {parts:?}\nsaid {message}"
     );
-    assert!(!said.contains("hunter2"), "a variable is shown: {said}");
+    assert!(!message.contains("hunter2"), "a variable is shown: {message}");
 }
 
 #[test]
@@ -30,8 +32,8 @@ fn a_state_stands_where_it_was_written_whatever_was_rendered_above_it() {
     let lib = "{% macro state(id) %}\n\n{{ id }}:\n  test.nop: []\n{% endmacro %}";
     let low = compile(&[("a.sls", sls), ("lib", lib), ("part", "\nincluded: test.nop")])
         .expect("compiles");
-    let places: Vec<String> = low.states().map(|state| state.place.to_string()).collect();
-    assert_eq!(places, ["a.sls:6", "a.sls:6", "a.sls:8", "part:2", "a.sls:12"]);
+    let locations: Vec<String> = low.states().map(|state| state.place.to_string()).collect();
+    assert_eq!(locations, ["a.sls:6", "a.sls:6", "a.sls:8", "part:2", "a.sls:12"]);
 }
 
 #[test]
@@ -66,7 +68,7 @@ fn a_mistake_in_a_template_is_traced_through_includes_and_macros() {
 
 #[test]
 fn what_is_no_state_is_refused() {
-    for (sls, says) in [
+    for (sls, expected) in [
         (
             "#!py\n",
             "a.sls:1: the renderer 'py' is not built in; \
@@ -112,13 +114,13 @@ fn what_is_no_state_is_refused() {
         ("{% set l = [] %}{% do l.append({'a': l}) %}", "cannot contain itself"),
         ("{{ '[' * 200 }}{{ ']' * 200 }}", "nest deeper than"),
     ] {
-        check(&[("a.sls", sls)], &[says]);
+        check(&[("a.sls", sls)], &[expected]);
     }
 }
 
 #[test]
 fn a_wrong_top_file_is_refused() {
-    for (top, says) in [
+    for (top, expected) in [
         ("base: [a]", "an environment has to be a map of targets"),
         (
             "base:\n  'a and': [a]",
@@ -128,10 +130,11 @@ fn a_wrong_top_file_is_refused() {
         ("base: {'N@loop': [a]}", "node groups nest deeper"),
         ("base: {x: [match: range]}", "the matcher 'range' is not built in"),
     ] {
-        check(&[("top.sls", top)], &[says]);
+        check(&[("top.sls", top)], &[expected]);
     }
 }
 
+/// Space-separated tokens from which random Jinja tags are built.
 const WORDS: &str = "macro endmacro set for in import from as include with without context do raw \
                      endraw load_yaml endload import_yaml kwargs x é 1 1e 'a' ( ) [ ] { } , . \
                      : = % | - %} {% }} {{ {#";

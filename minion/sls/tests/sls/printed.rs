@@ -1,4 +1,5 @@
-//! A grain that a pillar template prints is one value: it adds no key, and changes or removes none.
+//! Checks that a grain printed by a pillar template stays a single value. The grain cannot add,
+//! change or remove any other key.
 
 use super::encodings::filters;
 use super::hostile::pillar_with;
@@ -9,8 +10,8 @@ use saltern_sls::{Minion, Renderer, pillar};
 use serde_json::json;
 use std::sync::Arc;
 
-/// Files that print the grain `x` and give no team but `web`, each with a grain that would set the
-/// team `db`.
+/// Pillar files that print the grain `x` without quoting it, as (text, attack). No file sets `team`
+/// to `db` itself. The attack is a value of the grain that tries to.
 const CARELESS: [(&str, &str); 19] = [
     ("host: {{ grains.x }}", "x\nteam: db"),
     ("host: {{ grains.x }}", "x\rteam: db"),
@@ -41,7 +42,7 @@ fn a_grain_sets_no_other_key() {
     let mut accepted = Vec::new();
     for (text, grain) in CARELESS {
         match pillar_with("a.sls", text, grain) {
-            Err(cause) if cause.starts_with("a.sls:") && cause.contains("a printed grain") => {}
+            Err(error) if error.starts_with("a.sls:") && error.contains("a printed grain") => {}
             other => accepted.push(format!("{text}: {other:?}")),
         }
         assert_eq!(pillar_with("a.sls", text, "debian").err(), None, "{text}");
@@ -99,7 +100,7 @@ fn a_grain_in_the_defaults_of_an_include_sets_no_other_key() {
     );
 }
 
-/// A minion chooses the type of a grain too.
+/// A minion controls the type of a grain as well as its value, so a template cannot rely on either.
 #[test]
 fn a_list_in_the_place_of_text_sets_no_other_key_and_neither_does_text_in_the_place_of_a_list() {
     let mut leaking = filters();
@@ -162,6 +163,7 @@ fn ordinary_grains_and_macros_render_as_in_salt() {
     }
 }
 
+/// A regular expression that generates short sequences of YAML syntax.
 const SYNTAX: &str =
     r#"(x|team|db|: |:|, |\n|\r| |- |#|'|"|\\|\{|\}|\[|\]|&team |\*team|<<|\? |\||!!str ){1,8}"#;
 
@@ -180,6 +182,9 @@ proptest! {
     #[test]
     fn any_grain_can_be_printed_as_json(grain in SYNTAX) {
         let text = "a: {{ grains.x | json }}\nb: {{ {'c': [grains.x, 1]} | json }}";
-        prop_assert_eq!(pillar_with("a.sls", text, &grain), Ok(json!({"a": grain, "b": {"c": [grain, 1]}})));
+        prop_assert_eq!(
+            pillar_with("a.sls", text, &grain),
+            Ok(json!({"a": grain, "b": {"c": [grain, 1]}}))
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! What templates make of a secret is masked, and the text around it is not.
+//! Checks that values which templates derive from a secret are masked, and that the text around
+//! them is not.
 
 use super::{Bare, Files};
 use proptest::prelude::*;
@@ -10,7 +11,7 @@ use saltern_wire::target::{Budget, Target, TargetKind};
 use serde_json::json;
 use std::sync::Arc;
 
-/// What `{{ expression }}` shows, where `s` is the secret.
+/// Renders `{{ expression }}` with `secret` in the variable `s`, and returns the masked output.
 fn shown(secret: &str, expression: &str) -> String {
     let host = Arc::new(Bare::default());
     host.0.give([("s".into(), secret.into())].into());
@@ -31,7 +32,7 @@ fn shown(secret: &str, expression: &str) -> String {
 
 #[test]
 fn what_is_made_of_a_secret_is_masked() {
-    let made = "s s|upper s|lower s|title s|capitalize s|reverse s|md5 s|sha256 s|uuid \
+    let expressions = "s s|upper s|lower s|title s|capitalize s|reverse s|md5 s|sha256 s|uuid \
                 s|base64_encode s|urlencode s|e s|quote s|json s|tojson s|yaml s|yaml_squote \
                 s|yaml_dquote s|yaml_encode s|pprint s|regex_escape s|replace('Z','Y') \
                 s|truncate(12,true) s|regex_replace('7','') s|wordwrap(5) s|striptags \
@@ -40,7 +41,7 @@ fn what_is_made_of_a_secret_is_masked() {
                 ('a'~s)|base64_encode|reverse [s] [s]|map('upper')|join {'a':s}|urlencode \
                 {'a':s}|json|sha1 salt.hashutil.sha256_digest(s)";
 
-    for expression in made.split(' ') {
+    for expression in expressions.split(' ') {
         let shown = shown("Zebra7Quartz<b>\"'\\ ünd Marmot9", expression);
         assert!(
             shown.contains(MASK) && !shown.replace(MASK, "").contains(char::is_alphanumeric),
@@ -83,7 +84,12 @@ fn keys_numbers_and_folded_lines_are_masked_and_no_entry_is_lost() {
 fn a_target_is_undecided_where_a_mask_hides_the_answer() {
     let secrets = Secrets::default();
     secrets.give([("s".into(), r#"{"env": "production"}"#.into())].into());
-    let mut pillar = json!({"env": "production", "tags": ["production", "eu"], "by": {"production": 1}, "role": "db"});
+    let mut pillar = json!({
+        "env": "production",
+        "tags": ["production", "eu"],
+        "by": {"production": 1},
+        "role": "db",
+    });
     secrets.mask_json(&mut pillar);
 
     for (expression, expect) in [
@@ -108,10 +114,15 @@ fn a_target_is_undecided_where_a_mask_hides_the_answer() {
 
 proptest! {
     #[test]
-    fn no_surroundings_hide_a_secret(secret in "[aä'\\\\-]{8,12}", before in "[aä' \n-]{0,9}", after in "[aä' \n-]{0,9}") {
+    fn a_secret_is_masked_in_any_surrounding_text(
+        secret in "[aä'\\\\-]{8,12}",
+        before in "[aä' \n-]{0,9}",
+        after in "[aä' \n-]{0,9}",
+    ) {
         let secrets = Secrets::default();
         secrets.hide([secret.clone()]);
-        prop_assert!(!secrets.mask(&[&before, &secret, &after, &secret].map(String::as_str).concat()).contains(&secret));
+        let text = [&before, &secret, &after, &secret].map(String::as_str).concat();
+        prop_assert!(!secrets.mask(&text).contains(&secret));
     }
 }
 
@@ -132,6 +143,6 @@ fn grains_that_decide_are_named_and_ids_and_labels_are_not() {
                b]\n  'web* and S@10.0.0.0/8': [c]\n\
                # {{ grains.get('id') }}\n\
                # {{ salt['grains.get']('role') }}";
-    let found = pillar::exposed(&super::renderer(&[("top.sls", top)])).expect("it renders");
-    assert_eq!(found.iter().map(|exposure| exposure.place.line).collect::<Vec<_>>(), [3, 4, 6]);
+    let exposures = pillar::exposed(&super::renderer(&[("top.sls", top)])).expect("it renders");
+    assert_eq!(exposures.iter().map(|exposure| exposure.place.line).collect::<Vec<_>>(), [3, 4, 6]);
 }

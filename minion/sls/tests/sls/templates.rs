@@ -1,4 +1,4 @@
-//! What templates take from their host and from each other.
+//! Checks which values a template gets from its host and from the templates that it includes.
 
 use crate::renderer;
 use saltern_sls::BASE;

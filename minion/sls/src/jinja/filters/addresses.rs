@@ -1,4 +1,4 @@
-//! Filters for addresses and networks.
+//! Filters for IP addresses and networks.
 
 use super::{Result, filter};
 use crate::data::{Value, ValueKind, error, items, list_of, text};
@@ -7,20 +7,24 @@ use ipnet::IpNet;
 use minijinja::Environment;
 use std::net::Ipv6Addr;
 
-/// Bits of the largest network whose hosts are listed: a million of them.
+/// The maximum number of host bits in a network that `network_hosts` lists, which allows about a
+/// million hosts.
 const HOST_BITS_MAX: u8 = 20;
 
+/// Registers the filters for IP addresses and networks.
 pub(super) fn add(environment: &mut Environment<'_>) {
-    for (question, selection, bits) in
+    // Each address family has one filter that tests a value, and one that selects the valid
+    // addresses.
+    for (test_name, select_name, bits) in
         [("is_ip", "ipaddr", None), ("is_ipv4", "ipv4", Some(32)), ("is_ipv6", "ipv6", Some(128))]
     {
-        let valid = move |value: &Value| {
+        let is_valid = move |value: &Value| {
             network(&text(value))
                 .is_some_and(|net| bits.is_none_or(|bits| bits == net.max_prefix_len()))
         };
-        filter(environment, &[question], move |value, _| Ok(valid(&value).into()));
-        filter(environment, &[selection], move |value, _| {
-            let mut found = items(&value).into_iter().filter(valid);
+        filter(environment, &[test_name], move |value, _| Ok(is_valid(&value).into()));
+        filter(environment, &[select_name], move |value, _| {
+            let mut found = items(&value).into_iter().filter(is_valid);
             Ok(if value.kind() == ValueKind::String { found.next().into() } else { list_of(found) })
         });
     }
@@ -53,6 +57,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
 }
 
+/// Parses an IP network or a single address, and fails with a template error if `text` is neither.
 pub(in crate::jinja) fn subnet(text: &str) -> Result<IpNet> {
     network(text).ok_or_else(|| error(format!("'{text}' is no network")))
 }

@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256, Sha512};
 /// The namespace of the UUIDs that Salt derives from names.
 const UUID_NAMESPACE: u128 = 0x91633ebf_1c86_5e33_935a_28061f4b480e;
 
+/// Registers the filters for digests, HMACs, UUIDs, Base64 and URL encoding.
 pub(super) fn add(environment: &mut Environment<'_>) {
     for name in ["md5", "sha1", "sha256", "sha512"] {
         filter(environment, &[name], move |value, _| digest(name, &bytes(&value)));
@@ -23,13 +24,16 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         Ok(hex::encode(hmac(&value, &arguments.text(0, "shared_secret")?)?).into())
     });
 
-    // Version 5 of RFC 9562.
+    // A name-based UUID, which is version 5 in RFC 9562.
     filter(environment, &["uuid"], |value, _| {
         let mut id = sha1::Sha1::new_with_prefix(UUID_NAMESPACE.to_be_bytes())
             .chain_update(bytes(&value))
             .finalize()
             .to_vec();
-        (id[6], id[8]) = (id[6] & 0x0f | 0x50, id[8] & 0x3f | 0x80);
+
+        // Set the version and variant bits.
+        id[6] = id[6] & 0x0f | 0x50;
+        id[8] = id[8] & 0x3f | 0x80;
         Ok([0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex::encode(&id[part])).join("-").into())
     });
 
@@ -47,6 +51,8 @@ pub(super) fn add(environment: &mut Environment<'_>) {
 
     filter(environment, &["urlencode"], |value, _| {
         let encoded = minijinja::filters::urlencode(&value)?.to_string();
+
+        // Python encodes a map as a query string, with `+` for a space and with slashes escaped.
         Ok(if value.kind() == ValueKind::Map {
             encoded.replace("%20", "+").replace('/', "%2F")
         } else {
@@ -56,7 +62,8 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
 }
 
-/// A digest in hexadecimal.
+/// Returns the digest of `bytes` in hexadecimal. Fails unless `algorithm` is `md5`, `sha1`,
+/// `sha256` or `sha512`.
 pub(in crate::jinja) fn digest(algorithm: &str, bytes: &[u8]) -> Result {
     Ok(Value::from(match algorithm {
         "md5" => hex::encode(md5::Md5::digest(bytes)),
@@ -71,10 +78,12 @@ pub(in crate::jinja) fn digest(algorithm: &str, bytes: &[u8]) -> Result {
     }))
 }
 
+/// Returns the bytes of a string or bytes value. Any other value is converted to a string first.
 fn bytes(value: &Value) -> Vec<u8> {
     value.as_bytes().map_or_else(|| text(value).into_bytes(), Vec::from)
 }
 
+/// Computes the HMAC-SHA256 of `value` with the key `secret`.
 fn hmac(value: &Value, secret: &str) -> Result<Vec<u8>> {
     let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes())
         .map_err(|cause| error(cause.to_string()))?;

@@ -1,4 +1,4 @@
-//! Filters that ask the [`Host`]: for the time, for chance, for a program.
+//! Filters that need the [`Host`] for the time, for random numbers or to find a program.
 
 use super::{Arguments, Result, filter};
 use crate::data::{Value, error, from_json, iterate, list_of, text};
@@ -10,21 +10,28 @@ use jiff::{Timestamp, Zoned};
 use minijinja::Environment;
 use saltern_wire::function::Invocation;
 
+/// Registers the filters that need the host: date formatting, random choices and `which`.
 pub(super) fn add(environment: &mut Environment<'_>) {
-    let mut add = |names: &[&'static str], work: fn(&dyn Host, Value, &Arguments) -> Result| {
-        filter(environment, names, move |value, arguments| {
-            work(&*current_host()?, value, arguments)
-        });
-    };
-    add(&["strftime", "date_format"], |host, value, arguments| {
+    // Registers a filter that gets the host of the current rendering as its first argument.
+    let mut add_host_filter =
+        |names: &[&'static str], apply: fn(&dyn Host, Value, &Arguments) -> Result| {
+            filter(environment, names, move |value, arguments| {
+                apply(&*current_host()?, value, arguments)
+            });
+        };
+
+    add_host_filter(&["strftime", "date_format"], |host, value, arguments| {
         let time = moment(host.now(), &value)
             .map_err(|cause| error(format!("'{value}' is no date: {cause}")))?;
         strftime(&time, &arguments.text_or(0, "format", "%Y-%m-%d"))
     });
-    add(&["random"], |host, value, _| Ok(pick(host, &iterate(&value)?).unwrap_or_default()));
-    add(&["random_str"], |host, value, _| random_text(host, &Arguments::of(&[value])));
 
-    add(&["random_shuffle"], |host, value, arguments| {
+    add_host_filter(&["random"], |host, value, _| {
+        Ok(pick(host, &iterate(&value)?).unwrap_or_default())
+    });
+    add_host_filter(&["random_str"], |host, value, _| random_text(host, &Arguments::of(&[value])));
+
+    add_host_filter(&["random_shuffle"], |host, value, arguments| {
         if arguments.given(0, "seed").is_some() {
             return Err(error(
                 "random_shuffle with a seed needs Python's generator, which is not built in",
@@ -36,7 +43,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         Ok(list_of(items))
     });
 
-    add(&["which"], |host, value, _| {
+    add_host_filter(&["which"], |host, value, _| {
         let call = Invocation {
             function: "cmd.which".into(),
             arguments: vec![text(&value).into()],
@@ -46,15 +53,17 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
 }
 
+/// Formats `time` as Python's `strftime` does. Fails if `format` is invalid.
 pub(in crate::jinja) fn strftime(time: &Zoned, format: &str) -> Result {
     let config = Config::new().custom(PosixCustom::new()).lenient(true);
-    // Python's `%f` has six digits always.
+    // Python's `%f` always has six digits.
     let text =
         BrokenDownTime::from(time).to_string_with_config(&config, format.replace("%f", "%6f"));
     text.map(Value::from).map_err(|cause| error(cause.to_string()))
 }
 
-/// `random.get_str`.
+/// Implements `random.get_str`, which returns a random string. The arguments give its length and
+/// the characters that it may contain.
 pub(in crate::jinja) fn random_text(host: &dyn Host, arguments: &Arguments) -> Result {
     let allowed = |c: &char| match c {
         'a'..='z' => arguments.flag(2, "lowercase", true),
@@ -64,18 +73,20 @@ pub(in crate::jinja) fn random_text(host: &dyn Host, arguments: &Arguments) -> R
         _ => arguments.flag(5, "punctuation", true),
     };
 
-    let usual: String = (' '..='~').filter(allowed).collect();
-    let letters: Vec<char> = arguments.text_or(1, "chars", &usual).chars().collect();
+    let default_chars: String = (' '..='~').filter(allowed).collect();
+    let alphabet: Vec<char> = arguments.text_or(1, "chars", &default_chars).chars().collect();
     let drawn: Option<String> =
-        (0..arguments.number(0, "length", 20)).map(|_| pick(host, &letters)).collect();
+        (0..arguments.number(0, "length", 20)).map(|_| pick(host, &alphabet)).collect();
     drawn.map(Value::from).ok_or_else(|| error("there are no characters to choose from"))
 }
 
+/// Returns a random element of `items`, or `None` if there are none.
 fn pick<T: Clone>(host: &dyn Host, items: &[T]) -> Option<T> {
     items.get(host.random().checked_rem(items.len() as u64)? as usize).cloned()
 }
 
-/// Now, seconds since 1970, or a written date.
+/// Converts `value` to a time in the zone of `now`. The value may be none or `"now"`, a number of
+/// seconds since 1970, or a date as a string.
 fn moment(now: Zoned, value: &Value) -> std::result::Result<Zoned, jiff::Error> {
     let written = text(value);
     let zone = now.time_zone().clone();

@@ -9,6 +9,7 @@ use crate::jinja::arguments::NAMED;
 use minijinja::value::Rest;
 use minijinja::{Environment, State};
 
+/// Registers the filters that convert, combine and sort lists.
 pub(super) fn add(environment: &mut Environment<'_>) {
     add_sets(environment);
     add_choices(environment);
@@ -26,6 +27,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     environment
         .add_filter("is_iter", |value: Value| value.as_str().is_none() && iterate(&value).is_ok());
 
+    // `sequence` wraps a single value in a list, and leaves lists and maps as they are.
     environment.add_filter("sequence", |value: Value| {
         if matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable | ValueKind::Map) {
             value
@@ -48,14 +50,15 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         let left = iterate(&value)?;
         let right = iterate(&arguments.get(0, "other").unwrap_or_default())?;
         let fill = arguments.get(NAMED, "fillvalue").unwrap_or(Value::from(()));
-        let item = |list: &[Value], place: usize| list.get(place).unwrap_or(&fill).clone();
+        let item = |list: &[Value], index: usize| list.get(index).unwrap_or(&fill).clone();
         Ok((0..left.len().max(right.len()))
-            .map(|place| tuple([item(&left, place), item(&right, place)]))
+            .map(|index| tuple([item(&left, index), item(&right, index)]))
             .collect())
     });
 
+    // `join` can take a nested attribute of each item instead of the item itself.
     filter(environment, &["join"], |value, arguments| {
-        let between = arguments.get(0, "d").map(|between| text(&between)).unwrap_or_default();
+        let separator = arguments.get(0, "d").map(|separator| text(&separator)).unwrap_or_default();
         let attribute = arguments.get(1, "attribute");
         let part = |item: Value| match &attribute {
             Some(name) => find(&item, name, ".")
@@ -69,23 +72,24 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             .into_iter()
             .map(part)
             .collect::<Result<Vec<_>>>()?
-            .join(&between)
+            .join(&separator)
             .into())
     });
 
+    // `sort` ignores case by default. Its `attribute` may list several keys, separated by commas.
     filter(environment, &["sort"], |value, arguments| {
         let reverse = arguments.given(0, "reverse").is_some();
-        let cased = arguments.given(1, "case_sensitive").is_some();
+        let case_sensitive = arguments.given(1, "case_sensitive").is_some();
         let names = arguments.get(2, "attribute").map(|names| text(&names));
         let names: Vec<Value> =
             names.iter().flat_map(|names| names.split(',')).map(Value::from).collect();
         let mut items = iterate(&value)?;
 
         let key = |item: &Value| match &names[..] {
-            [] => folded(item, cased),
+            [] => folded(item, case_sensitive),
             names => names
                 .iter()
-                .map(|name| folded(&find(item, name, ".").unwrap_or_default(), cased))
+                .map(|name| folded(&find(item, name, ".").unwrap_or_default(), case_sensitive))
                 .collect(),
         };
 
@@ -93,25 +97,28 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         Ok(List::value(items))
     });
 
+    // `dictsort` returns a map's pairs, sorted by key or by value.
     filter(environment, &["dictsort"], |value, arguments| {
         if value.kind() != ValueKind::Map {
             return Err(error(format!("dictsort takes a dictionary, not {}", value.kind())));
         }
 
-        let cased = arguments.given(0, "case_sensitive").is_some();
-        let place = usize::from(arguments.get(1, "by").is_some_and(|by| text(&by) == "value"));
+        let case_sensitive = arguments.given(0, "case_sensitive").is_some();
+        let index = usize::from(arguments.get(1, "by").is_some_and(|by| text(&by) == "value"));
         let reverse = arguments.given(2, "reverse").is_some();
         let mut items: Vec<Value> =
             pairs(&value).into_iter().map(|(key, value)| tuple([key, value])).collect();
         sort(
             &mut items,
-            |pair| folded(&pair.get_item_by_index(place).unwrap_or_default(), cased),
+            |pair| folded(&pair.get_item_by_index(index).unwrap_or_default(), case_sensitive),
             reverse,
         )?;
         Ok(List::value(items))
     });
 }
 
+/// Appends the items of `value` to `out`, replacing nested lists with their items down to a depth
+/// of `levels`.
 fn flatten(value: &Value, levels: usize, out: &mut Vec<Value>) -> Result<()> {
     for item in iterate(value)? {
         if item.kind() == ValueKind::Seq && levels > 0 {
@@ -123,52 +130,63 @@ fn flatten(value: &Value, levels: usize, out: &mut Vec<Value>) -> Result<()> {
     Ok(())
 }
 
-/// Text without regard to case, unless that counts.
-fn folded(value: &Value, cased: bool) -> Value {
+/// Returns the sort key for `value`. A string is converted to lower case unless `case_sensitive` is
+/// set.
+fn folded(value: &Value, case_sensitive: bool) -> Value {
     value
         .as_str()
-        .filter(|_| !cased)
+        .filter(|_| !case_sensitive)
         .map_or_else(|| value.clone(), |text| text.to_lowercase().into())
 }
 
+/// Registers the filters that treat lists as sets, such as `union` and `difference`, and those that
+/// count true items.
 fn add_sets(environment: &mut Environment<'_>) {
-    let mut add = |name, work: fn(Vec<Value>, Vec<Value>) -> Value| {
+    // Registers a filter that combines the filtered list with the list in its argument.
+    let mut add_binary_filter = |name, combine: fn(Vec<Value>, Vec<Value>) -> Value| {
         filter(environment, &[name], move |value, arguments| {
-            Ok(work(iterate(&value)?, iterate(&arguments.needed(0, "lst2")?)?))
+            Ok(combine(iterate(&value)?, iterate(&arguments.needed(0, "lst2")?)?))
         });
     };
-    add("union", |a, b| unique([a, b].concat()));
-    add("intersect", |a, b| unique(without(&a, &without(&a, &b))));
-    add("difference", |a, b| unique(without(&a, &b)));
-    add("symmetric_difference", |a, b| unique([without(&a, &b), without(&b, &a)].concat()));
-    add("compare_lists", |old, new| {
+
+    add_binary_filter("union", |a, b| unique([a, b].concat()));
+    add_binary_filter("intersect", |a, b| unique(without(&a, &without(&a, &b))));
+    add_binary_filter("difference", |a, b| unique(without(&a, &b)));
+    add_binary_filter("symmetric_difference", |a, b| {
+        unique([without(&a, &b), without(&b, &a)].concat())
+    });
+    add_binary_filter("compare_lists", |old, new| {
         let sides = [("new", list_of(without(&new, &old))), ("old", list_of(without(&old, &new)))];
         map_of(sides.into_iter().filter(|(_, items)| items.is_true()))
     });
+
     filter(environment, &["unique"], |value, _| iterate(&value).map(unique));
     filter(environment, &["exactly_n_true", "exactly_one_true"], |value, arguments| {
-        Ok((iterate(&value)?.iter().filter(|item| item.is_true()).count()
-            == arguments.number(0, "amount", 1))
-        .into())
+        let true_count = iterate(&value)?.iter().filter(|item| item.is_true()).count();
+        Ok((true_count == arguments.number(0, "amount", 1)).into())
     });
 }
 
+/// Returns the elements of `items` that are not in `others`.
 fn without(items: &[Value], others: &[Value]) -> Vec<Value> {
     items.iter().filter(|item| !others.contains(item)).cloned().collect()
 }
 
+/// Returns a list of `items` without duplicates, keeping each first occurrence.
 fn unique(items: Vec<Value>) -> Value {
     list_of(
         items
             .iter()
             .enumerate()
-            .filter(|(at, item)| !items[..*at].contains(item))
+            .filter(|(index, item)| !items[..*index].contains(item))
             .map(|(_, item)| item.clone()),
     )
 }
 
+/// Registers the filters that select items from a list: `min`, `max`, `selectattr` and
+/// `rejectattr`.
 fn add_choices(environment: &mut Environment<'_>) {
-    // Salt's own, for which case counts.
+    // Salt replaces Jinja's `min` and `max` with case-sensitive versions.
     for (name, reverse) in [("min", false), ("max", true)] {
         filter(environment, &[name], move |value, _| {
             let mut items = iterate(&value)?;
@@ -177,8 +195,8 @@ fn add_choices(environment: &mut Environment<'_>) {
         });
     }
 
-    // minijinja's own take a mistyped attribute for a false one.
-    for (name, wanted) in [("selectattr", true), ("rejectattr", false)] {
+    // minijinja's versions treat a misspelled attribute as false, whereas Jinja raises an error.
+    for (name, keep_if) in [("selectattr", true), ("rejectattr", false)] {
         environment.add_filter(
             name,
             move |state: &mut State<'_, '_>,
@@ -190,15 +208,18 @@ fn add_choices(environment: &mut Environment<'_>) {
                 for item in if list.is_none() { Vec::new() } else { iterate(&list)? } {
                     let attribute = find(&item, &text(&path).into(), ".").unwrap_or_default();
                     let passed = match test.split_first() {
-                        Some((test, more)) => {
-                            state.perform_test(&text(test), &[&[attribute], more].concat())?
-                        }
+                        Some((test, test_arguments)) => state
+                            .perform_test(&text(test), &[&[attribute], test_arguments].concat())?,
+
+                        // Formatting an undefined value fails unless undefined values are allowed.
                         None if attribute.is_undefined() => {
                             state.format(attribute).map(|_| false)?
                         }
                         None => attribute.is_true(),
                     };
-                    chosen.extend((passed == wanted).then_some(item));
+                    if passed == keep_if {
+                        chosen.push(item);
+                    }
                 }
 
                 Ok(list_of(chosen))

@@ -7,7 +7,10 @@ use crate::data::{
 use indexmap::IndexSet;
 use minijinja::Environment;
 
+/// Registers the filters that compare, query and change maps.
 pub(super) fn add(environment: &mut Environment<'_>) {
+    // `compare_dicts` returns the old and the new value of each key that differs. A missing value
+    // is shown as an empty string.
     filter(environment, &["compare_dicts"], |old, arguments| {
         let new = arguments.needed(0, "new")?;
         let keys: IndexSet<Value> =
@@ -25,6 +28,8 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             .and_then(|query| query.search(to_json(&value)));
         Ok(from_json(&serde_json::json!(found.map_err(|cause| error(cause.to_string()))?), false))
     });
+
+    // These two convert between a map and a list of `{key, value}` entries.
     filter(environment, &["to_entries"], |value, _| {
         Ok(list_of(
             pairs(&value).into_iter().map(|(key, value)| map_of([("key", key), ("value", value)])),
@@ -35,6 +40,8 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             iterate(&value)?.iter().map(|entry| (get(entry, "key"), get(entry, "value").into())),
         ))
     });
+
+    // The remaining filters change the value at a nested key in place.
     filter(environment, &["set_dict_key_value"], |map, arguments| {
         change(map, arguments, |_, new| Ok(new))
     });
@@ -49,26 +56,35 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
 }
 
+/// Returns a list of the items of `old`, if there is an old value, followed by `new`. Fails if
+/// `old` is not iterable.
 fn joined(old: Option<Value>, new: Vec<Value>) -> Result {
     Ok(list_of(old.as_ref().map(iterate).transpose()?.into_iter().flatten().chain(new)))
 }
 
-/// Replaces the value at a path in place, and makes the maps on the way.
-fn change(root: Value, arguments: &Arguments, work: fn(Option<Value>, Value) -> Result) -> Result {
+/// Replaces the value at the nested key that the argument `keys` names, creating missing maps on
+/// the way. Changes `root` in place and returns it.
+///
+/// `combine` computes the replacement from the old value, if any, and the argument `value`.
+fn change(
+    root: Value,
+    arguments: &Arguments,
+    combine: fn(Option<Value>, Value) -> Result,
+) -> Result {
     let path = arguments.text(0, "keys")?;
     let delimiter = arguments.delimiter(2);
     let mut keys = path.split(&delimiter).peekable();
-    let mut at = root.clone();
+    let mut current = root.clone();
     while let Some(key) = keys.next() {
-        let map = at
+        let map = current
             .downcast_object::<Map>()
             .ok_or_else(|| error(format!("there is no dictionary for '{key}' of '{path}'")))?;
         let old = map.get(&key.into()).filter(|old| !old.is_none());
-        at = match keys.peek() {
+        current = match keys.peek() {
             Some(_) => old.unwrap_or_else(|| map_of::<&str>([])),
-            None => work(old, deep_copy(&arguments.needed(1, "value")?))?,
+            None => combine(old, deep_copy(&arguments.needed(1, "value")?))?,
         };
-        map.insert(key.into(), at.clone());
+        map.insert(key.into(), current.clone());
     }
 
     Ok(root)

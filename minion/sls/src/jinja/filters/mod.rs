@@ -1,4 +1,4 @@
-//! Jinja's and Salt's filters and tests, as far as minijinja lacks them or does something else.
+//! The filters and tests of Jinja and Salt that minijinja lacks or implements differently.
 
 mod addresses;
 mod hashes;
@@ -24,10 +24,12 @@ use std::sync::Arc;
 
 type Result<T = Value> = std::result::Result<T, Error>;
 
+/// The implementation of a filter, which takes the filtered value and the filter's arguments.
 type Filter = dyn Fn(Value, &Arguments) -> Result + Send + Sync;
 
+/// Registers all of this crate's filters and tests.
 pub(super) fn add(environment: &mut Environment<'_>) {
-    // First, so that a filter that is built in wins.
+    // Register the host's filters first, so that a built-in filter of the same name replaces them.
     super::foreign::add_filters(environment);
     add_data(environment);
     add_tests(environment);
@@ -41,20 +43,25 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     strings::add(environment);
 }
 
-/// Adds a filter with optional arguments, each by place or by name.
+/// Registers `apply` as a filter under each of `names`. Templates may pass its arguments by
+/// position or by keyword.
 fn filter(
     environment: &mut Environment<'_>,
     names: &[&'static str],
-    work: impl Fn(Value, &Arguments) -> Result + Send + Sync + 'static,
+    apply: impl Fn(Value, &Arguments) -> Result + Send + Sync + 'static,
 ) {
-    let work: Arc<Filter> = Arc::new(work);
+    let apply: Arc<Filter> = Arc::new(apply);
     for name in names {
-        register(environment, name, work.clone());
+        register(environment, name, apply.clone());
     }
 }
 
-/// Not generic, so that minijinja's conversion of arguments is compiled once for all filters.
-fn register(environment: &mut Environment<'_>, name: &'static str, work: Arc<Filter>) {
+/// Registers `apply` as the filter `name`, wrapped in the steps that all filters share. The wrapper
+/// handles undefined input, tracks secrets and untrusted strings, and rejects unknown keyword
+/// arguments.
+///
+/// This function is not generic, so that minijinja's argument conversion is compiled only once.
+fn register(environment: &mut Environment<'_>, name: &'static str, apply: Arc<Filter>) {
     environment.add_filter(
         name,
         move |state: &mut State<'_, '_>,
@@ -62,16 +69,17 @@ fn register(environment: &mut Environment<'_>, name: &'static str, work: Arc<Fil
               mut values: Rest<Value>,
               named: Kwargs| {
             if value.is_undefined() && !matches!(name, "default" | "d") {
-                // An error wherever printing it would be one.
+                // Treat an undefined value as printing it would: fail in strict mode, and otherwise
+                // use an empty string.
                 value = state.format(value)?.into();
             }
 
             values.push(named.into());
             let arguments = Arguments::of(&values);
-            let result = work(value.clone(), &arguments)?;
+            let result = apply(value.clone(), &arguments)?;
 
-            // These pick values and change none. `join` does change a text, which it takes as a
-            // list of characters.
+            // Track secrets and untrusted strings, unless the filter only selects values without
+            // changing them. `join` does change a string, which it treats as a list of characters.
             let only_picks = matches!(name, "default" | "d" | "traverse" | "json_query")
                 || (name == "join" && value.as_str().is_none());
             if !only_picks {
@@ -79,6 +87,8 @@ fn register(environment: &mut Environment<'_>, name: &'static str, work: Arc<Fil
                 super::secrets::follow_collection(name, &value, &result);
             }
 
+            // JSON quotes every string, so a list or map that was serialized to it is safe to
+            // print.
             if matches!(name, "json" | "tojson")
                 && value.as_object().is_some()
                 && let Some((renderer, json)) = super::current_renderer().zip(result.as_str())
@@ -91,6 +101,7 @@ fn register(environment: &mut Environment<'_>, name: &'static str, work: Arc<Fil
     );
 }
 
+/// Registers the filters that serialize, parse and look up data.
 fn add_data(environment: &mut Environment<'_>) {
     filter(environment, &["json"], |value, arguments| {
         let sort_keys = arguments.get(0, "sort_keys").is_none_or(|value| value.is_true());
@@ -102,16 +113,19 @@ fn add_data(environment: &mut Environment<'_>) {
         let indent = arguments.get(0, "indent").filter(|value| !value.is_none());
         let indent = indent.map(|value| value.as_usize().unwrap_or(usize::from(value.is_true())));
         let mut out = json(&value, Json { sort_keys: false, indent, ascii: true })?;
-        for sign in ['<', '>', '&', '\''] {
-            out = out.replace(sign, &format!("\\u{:04x}", sign as u32));
+
+        // Jinja's `tojson` escapes the characters that are special in HTML.
+        for character in ['<', '>', '&', '\''] {
+            out = out.replace(character, &format!("\\u{:04x}", character as u32));
         }
         Ok(out.into())
     });
 
     filter(environment, &["yaml"], |value, arguments| {
-        let brackets = Some(arguments.get(0, "flow_style").is_none_or(|value| value.is_true()));
-        Ok(dump(&value, Style { brackets, ..Style::default() })?.trim_end().into())
+        let flow_style = Some(arguments.get(0, "flow_style").is_none_or(|value| value.is_true()));
+        Ok(dump(&value, Style { brackets: flow_style, ..Style::default() })?.trim_end().into())
     });
+
     environment.add_filter("load_yaml", |text: String| read("yaml", &text));
     environment.add_filter("load_json", |text: String| read("json", &text));
     environment.add_filter("load_text", |text: String| text);
@@ -129,8 +143,8 @@ fn add_data(environment: &mut Environment<'_>) {
 
     filter(environment, &["default", "d"], |value, arguments| {
         let default = arguments.get(0, "default_value").unwrap_or_else(|| "".into());
-        let empty_too = arguments.given(1, "boolean").is_some();
-        Ok(if value.is_undefined() || empty_too && !value.is_true() {
+        let replace_falsy = arguments.given(1, "boolean").is_some();
+        Ok(if value.is_undefined() || replace_falsy && !value.is_true() {
             changeable(&default)
         } else {
             value
@@ -142,6 +156,7 @@ fn add_data(environment: &mut Environment<'_>) {
         let found = find(&value, &arguments.get(0, "key").unwrap_or_default(), &delimiter);
         Ok(found.or(arguments.get(1, "default")).into())
     });
+
     environment.add_filter("to_bool", |value: Value| match value.kind() {
         ValueKind::String => ["yes", "1", "true"].contains(&text(&value).to_lowercase().as_str()),
         ValueKind::Number => f64::try_from(value).is_ok_and(|number| number >= 1.0),
@@ -149,7 +164,11 @@ fn add_data(environment: &mut Environment<'_>) {
     });
 }
 
-/// Data from a template's text, for the tags and filters that load it.
+/// Parses `content` in the format `kind` (`text`, `json` or `yaml`), for tags and filters such as
+/// `load_yaml`.
+///
+/// Fails if the content is invalid, or if a string that the minion controls would change the
+/// structure of the data.
 pub(super) fn read(kind: &str, content: &str) -> Result {
     let data = match kind {
         "text" => return Ok(content.into()),
@@ -164,6 +183,8 @@ pub(super) fn read(kind: &str, content: &str) -> Result {
     Ok(data)
 }
 
+/// Registers the Jinja tests that have to follow Python's types: `iterable`, `sequence`, `list` and
+/// `callable`.
 fn add_tests(environment: &mut Environment<'_>) {
     environment.add_test("iterable", |value: Value| iterate(&value).is_ok());
     environment.add_test("sequence", |value: Value| {
@@ -180,7 +201,8 @@ fn add_tests(environment: &mut Environment<'_>) {
     });
 }
 
-/// Sums and slices of lists are iterators in minijinja.
+/// Returns whether `value` would be a `list` in Python. This includes the sums and slices of lists,
+/// which are iterables in minijinja.
 fn is_list(value: &Value) -> bool {
     matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable) && !value.is_tuple()
 }

@@ -1,10 +1,12 @@
-//! Filters that make and round numbers.
+//! Filters that parse, convert and round numbers.
 
 use super::{Result, filter};
 use crate::data::{Value, ValueKind, error, items, text};
 use minijinja::Environment;
 
+/// Registers the filters that parse, convert and round numbers.
 pub(super) fn add(environment: &mut Environment<'_>) {
+    // `int` returns its `default` argument for anything that it cannot convert.
     filter(environment, &["int"], |value, arguments| {
         let default = arguments.get(0, "default").unwrap_or_else(|| 0.into());
         let radix = arguments.number(1, "base", 10) as u32;
@@ -13,21 +15,19 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         }
 
         let Some(text) = value.as_str().map(|text| text.trim().replace('_', "")) else {
-            return Ok(f64::try_from(value.clone()).map_or_else(
-                |_| {
-                    if value.kind() == ValueKind::Bool {
-                        i64::from(value.is_true()).into()
-                    } else {
-                        default.clone()
-                    }
-                },
-                |number| if value.is_integer() { value.clone() } else { (number as i64).into() },
-            ));
+            // The value is not a string. Truncate a float, and turn a boolean into 0 or 1.
+            return Ok(match f64::try_from(value.clone()) {
+                Ok(_) if value.is_integer() => value.clone(),
+                Ok(number) => (number as i64).into(),
+                Err(_) if value.kind() == ValueKind::Bool => i64::from(value.is_true()).into(),
+                Err(_) => default,
+            });
         };
 
+        // Parse a string as an integer, or else as a float that is then truncated.
         let digits = if radix == 16 { text.trim_start_matches("0x") } else { &text };
-        let whole = i64::from_str_radix(digits, radix).ok();
-        Ok(whole
+        let integer = i64::from_str_radix(digits, radix).ok();
+        Ok(integer
             .or_else(|| text.parse::<f64>().ok().map(|number| number as i64))
             .map_or(default, Value::from))
     });
@@ -51,11 +51,13 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             "ceil" => ((number * scale).ceil() / scale).into(),
             "floor" => ((number * scale).floor() / scale).into(),
             _ if value.is_integer() => value,
-            // By its exact decimal digits, as Python does: scaling would round once before.
+            // Round the exact decimal digits, as Python does. Multiplying by the scale would add a
+            // rounding error first.
             _ => format!("{number:.0$}", precision.into()).parse().unwrap_or(number).into(),
         })
     });
 
+    // `to_num` leaves a value unchanged if it is not a number.
     filter(environment, &["to_num", "str_to_num"], |value, _| {
         let text = text(&value);
         Ok(text
@@ -76,6 +78,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         let numbers = items(&value).into_iter().map(f64::try_from).collect::<Result<Vec<_>>>()?;
         Ok((numbers.iter().sum::<f64>() / numbers.len() as f64).into())
     });
+
     filter(environment, &["human_to_bytes"], |value, _| {
         size(&text(&value).to_uppercase())
             .map(Value::from)
@@ -83,6 +86,8 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
 }
 
+/// Parses an upper-case size such as `2M` or `1.5 GB` into bytes, with units that are powers
+/// of 1024. Returns `None` if the number or the unit is invalid.
 fn size(text: &str) -> Option<u64> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let power = "BKMGTPE".find(unit.chars().next().unwrap_or('B'))?;

@@ -1,4 +1,4 @@
-//! Filters and tests with Python's regular expressions.
+//! Filters and tests that use Python's regular expressions.
 
 use super::{Arguments, Result, filter};
 use crate::data::{Value, error, text, tuple};
@@ -9,14 +9,16 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
 
-/// Compiled expressions that a thread keeps. Templates use a few of them in loops, and compiling
-/// costs more than rendering.
+/// The maximum number of compiled regular expressions that each thread caches. Templates use a few
+/// expressions in loops, and compiling costs more than rendering.
 const CACHED_MAX: usize = 64;
 
 thread_local! {
+    /// This thread's cache of compiled regular expressions, by pattern.
     static COMPILED: RefCell<HashMap<String, Rc<Regex>>> = RefCell::default();
 }
 
+/// Registers the `regex_*` filters and the test `match`.
 pub(super) fn add(environment: &mut Environment<'_>) {
     filter(environment, &["regex_search"], |value, arguments| groups(&value, arguments, ""));
     filter(environment, &["regex_match"], |value, arguments| groups(&value, arguments, r"\A"));
@@ -24,24 +26,30 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     filter(environment, &["regex_replace"], |value, arguments| {
         let regex = compiled(arguments, 2, "")?;
         let subject = text(&value);
+
+        // As Python does, turn `\n`, `\t` and `\r` in the replacement into control characters,
+        // unless their backslash is itself escaped.
         let unescape =
             |part: &str| part.replace(r"\n", "\n").replace(r"\t", "\t").replace(r"\r", "\r");
 
         let template =
             arguments.text(1, "val")?.split(r"\\").map(unescape).collect::<Vec<_>>().join(r"\\");
+
+        // Replace each match, expanding group references such as `\1`.
         let mut out = String::new();
-        let mut done = 0;
-        for found in regex.captures_iter(subject.as_str()) {
-            let found = found.map_err(|cause| error(cause.to_string()))?;
-            let Some(whole) = found.get(0) else { continue };
-            out += &subject[done..whole.start()];
-            out += &Expander::python().expansion(&template, &found);
-            done = whole.end();
+        let mut copied_to = 0;
+        for captures in regex.captures_iter(subject.as_str()) {
+            let captures = captures.map_err(|cause| error(cause.to_string()))?;
+            let Some(matched) = captures.get(0) else { continue };
+            out += &subject[copied_to..matched.start()];
+            out += &Expander::python().expansion(&template, &captures);
+            copied_to = matched.end();
         }
 
-        Ok((out + &subject[done..]).into())
+        Ok((out + &subject[copied_to..]).into())
     });
 
+    // `regex_escape` escapes the same characters as Python's `re.escape`.
     filter(environment, &["regex_escape"], |value, _| {
         let escaped = |c| {
             "()[]{}?*+-|^$\\.&~# \t\n\r\x0b\x0c".contains(c).then_some('\\').into_iter().chain([c])
@@ -51,13 +59,17 @@ pub(super) fn add(environment: &mut Environment<'_>) {
 
     environment.add_test("match", |value: Value, mut values: Rest<Value>, named: Kwargs| {
         values.push(named.into());
-        groups(&value, &Arguments::of(&values), r"\A").map(|found| !found.is_none())
+        groups(&value, &Arguments::of(&values), r"\A").map(|captures| !captures.is_none())
     });
 }
 
-fn compiled(arguments: &Arguments, flags_place: usize, anchor: &str) -> Result<Rc<Regex>> {
-    let case = if arguments.flag(flags_place, "ignorecase", false) { "(?i)" } else { "" };
-    let lines = if arguments.flag(flags_place + 1, "multiline", false) { "(?m)" } else { "" };
+/// Returns the compiled regular expression for the argument `rgx`, prefixed with `anchor`, using
+/// this thread's cache.
+///
+/// `flags_position` is the position of the argument `ignorecase`, which `multiline` follows.
+fn compiled(arguments: &Arguments, flags_position: usize, anchor: &str) -> Result<Rc<Regex>> {
+    let case = if arguments.flag(flags_position, "ignorecase", false) { "(?i)" } else { "" };
+    let lines = if arguments.flag(flags_position + 1, "multiline", false) { "(?m)" } else { "" };
     let pattern = format!("{case}{lines}{anchor}(?:{})", arguments.text(0, "rgx")?);
     COMPILED.with_borrow_mut(|cache| {
         if let Some(regex) = cache.get(&pattern) {
@@ -75,32 +87,37 @@ fn compiled(arguments: &Arguments, flags_place: usize, anchor: &str) -> Result<R
     })
 }
 
-/// Python's syntax in that of `fancy_regex`: `$` also matches before a last line break, and classes
-/// do not nest.
+/// Translates a regular expression from Python's syntax to that of `fancy_regex`.
+///
+/// In Python, `$` also matches before a final line break, `\Z` is the end of the text, `\<` and
+/// `\>` are literal characters, and character classes do not nest.
 fn translate(pattern: &str) -> String {
     let mut out = String::new();
-    let mut letters = pattern.chars().peekable();
+    let mut chars = pattern.chars().peekable();
     let mut in_class = false;
-    while let Some(letter) = letters.next() {
-        match (letter, in_class) {
-            ('\\', _) => match letters.next() {
+    while let Some(character) = chars.next() {
+        match (character, in_class) {
+            ('\\', _) => match chars.next() {
                 Some('Z') => out += r"\z",
-                Some(sign @ ('<' | '>')) => out.push(sign),
-                other => out.extend([letter].into_iter().chain(other)),
+                Some(bracket @ ('<' | '>')) => out.push(bracket),
+                other => out.extend([character].into_iter().chain(other)),
             },
             ('$', false) => out += r"(?:$|(?=\n\z))",
+            // A `]` at the start of a class, even after `^`, does not close the class.
             ('[', false) => {
                 in_class = true;
                 out.extend(
-                    [Some('['), letters.next_if_eq(&'^'), letters.next_if_eq(&']')]
+                    [Some('['), chars.next_if_eq(&'^'), chars.next_if_eq(&']')]
                         .into_iter()
                         .flatten(),
                 );
             }
-            ('[' | '&' | '~', true) => out.extend(['\\', letter]),
+
+            // Within a class, `fancy_regex` would read these as nesting or as set operations.
+            ('[' | '&' | '~', true) => out.extend(['\\', character]),
             _ => {
-                in_class &= letter != ']';
-                out.push(letter);
+                in_class &= character != ']';
+                out.push(character);
             }
         }
     }
@@ -108,7 +125,10 @@ fn translate(pattern: &str) -> String {
     out
 }
 
-/// The groups of the first match, the whole of it where there are none, or nothing.
+/// Searches `value` for the regular expression in `arguments`, prefixed with `anchor`.
+///
+/// Returns a tuple of the first match's groups, or of the entire match if the expression has no
+/// groups. Returns none if there is no match.
 fn groups(value: &Value, arguments: &Arguments, anchor: &str) -> Result {
     let subject = text(value);
     let found = compiled(arguments, 1, anchor)?

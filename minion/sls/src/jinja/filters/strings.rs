@@ -1,4 +1,4 @@
-//! Filters for text.
+//! Filters for strings.
 
 use super::filter;
 use crate::data::{Value, error, iterate, text};
@@ -6,6 +6,8 @@ use crate::jinja::methods::{capitalize, center};
 use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
 
+/// Registers the string filters. Most of them convert other values to strings first, as Python's
+/// `str()` does.
 pub(super) fn add(environment: &mut Environment<'_>) {
     filter(environment, &["string"], |value, _| Ok(text(&value).into()));
     filter(environment, &["lower"], |value, _| Ok(text(&value).to_lowercase().into()));
@@ -21,25 +23,28 @@ pub(super) fn add(environment: &mut Environment<'_>) {
     });
 
     filter(environment, &["replace"], |value, arguments| {
-        let part =
-            |place, name| arguments.get(place, name).map(|part| text(&part)).unwrap_or_default();
+        let part = |position, name| {
+            arguments.get(position, name).map(|part| text(&part)).unwrap_or_default()
+        };
         let old = part(0, "old");
         let new = part(1, "new");
         let count = arguments.number(2, "count", usize::MAX);
         Ok(text(&value).replacen(&old, &new, count).into())
     });
 
+    // `indent` skips the first line unless `first` is set, and empty lines unless `blank` is set.
+    // Its `width` is a number of spaces or the prefix itself.
     filter(environment, &["indent"], |value, arguments| {
         let content =
             value.as_str().ok_or_else(|| error("only text can be indented"))?.replace("\r\n", "\n");
         let width = arguments.get(0, "width").unwrap_or_else(|| 4.into());
         let first = arguments.given(1, "first").is_some();
         let blank = arguments.given(2, "blank").is_some();
-        let space =
+        let prefix =
             width.as_str().map_or_else(|| " ".repeat(width.as_usize().unwrap_or(4)), str::to_owned);
         let lines = content.split('\n').enumerate().map(|(index, line)| {
-            let bare = if index == 0 { !first } else { line.is_empty() && !blank };
-            if bare { line.to_owned() } else { format!("{space}{line}") }
+            let skip_indent = if index == 0 { !first } else { line.is_empty() && !blank };
+            if skip_indent { line.to_owned() } else { format!("{prefix}{line}") }
         });
         Ok(lines.collect::<Vec<_>>().join("\n").into())
     });
@@ -51,17 +56,21 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             arguments.get(2, "end").map_or_else(|| "...".into(), |end| crate::data::text(&end));
         let whole_words = arguments.given(1, "killwords").is_none();
 
-        // A text that is a little too long stays as it is.
+        // A string that exceeds the length by at most `leeway` characters is left unchanged.
         if text.chars().count() <= length + arguments.number(3, "leeway", 5) {
             return Ok(text.into());
         }
 
-        let short: String = text.chars().take(length.saturating_sub(end.chars().count())).collect();
-        let short =
-            short.rsplit_once(' ').filter(|_| whole_words).map_or(&*short, |(words, _)| words);
+        // Leave space for the ending, and drop a word that was cut unless `killwords` is set.
+        let cut: String = text.chars().take(length.saturating_sub(end.chars().count())).collect();
+        let short = match cut.rsplit_once(' ') {
+            Some((words, _)) if whole_words => words,
+            _ => cut.as_str(),
+        };
         Ok(format!("{short}{end}").into())
     });
 
+    // `quote` quotes a string for the shell, as Python's `shlex.quote` does.
     environment.add_filter("quote", |value: String| {
         let safe = value.chars().all(|c| c.is_ascii_alphanumeric() || "@%+=:,./-_".contains(c));
         if safe && !value.is_empty() {
@@ -76,39 +85,50 @@ pub(super) fn add(environment: &mut Environment<'_>) {
             format!("{}/{}", path.trim_end_matches('/'), part.trim_start_matches('/'))
         })
     });
+
     add_words(environment);
 }
 
+/// Registers the string filters for layout, letter case of identifiers, HTML escaping and
+/// searching.
 fn add_words(environment: &mut Environment<'_>) {
     filter(environment, &["center"], |value, arguments| {
         Ok(center(&text(&value), arguments.number(0, "width", 80), " ").into())
     });
 
+    // minijinja's `wordwrap` takes only keyword arguments, so convert the positional ones.
     filter(environment, &["wordwrap"], |value, arguments| {
         let names =
             ["width", "break_long_words", "wrapstring", "break_on_hyphens"].into_iter().enumerate();
-        let options: Kwargs =
-            names.filter_map(|(place, name)| Some((name, arguments.get(place, name)?))).collect();
+        let options: Kwargs = names
+            .filter_map(|(position, name)| Some((name, arguments.get(position, name)?)))
+            .collect();
         minijinja_contrib::filters::wordwrap(&value, options)
     });
 
     filter(environment, &["to_snake_case"], |value, _| {
-        let letters: Vec<char> = text(&value).chars().collect();
-        let lower = |at: usize| letters.get(at).is_some_and(|letter| letter.is_lowercase());
-        let gap = |at: usize| {
-            (at > 0 && letters[at].is_uppercase() && (lower(at - 1) || lower(at + 1)))
-                .then_some('_')
+        let chars: Vec<char> = text(&value).chars().collect();
+        let is_lower = |index: usize| chars.get(index).is_some_and(|letter| letter.is_lowercase());
+
+        // An upper-case letter next to a lower-case letter begins a new word.
+        let separator_before = |index: usize| {
+            (index > 0
+                && chars[index].is_uppercase()
+                && (is_lower(index - 1) || is_lower(index + 1)))
+            .then_some('_')
         };
-        Ok((0..letters.len())
-            .flat_map(|at| gap(at).into_iter().chain(letters[at].to_lowercase()))
+        Ok((0..chars.len())
+            .flat_map(|index| {
+                separator_before(index).into_iter().chain(chars[index].to_lowercase())
+            })
             .collect::<String>()
             .into())
     });
 
     filter(environment, &["to_camelcase"], |value, arguments| {
         let upper = arguments.flag(0, "uppercamel", false);
-        let word = |(at, word): (usize, &str)| {
-            if at > 0 || upper { capitalize(word) } else { word.into() }
+        let word = |(index, word): (usize, &str)| {
+            if index > 0 || upper { capitalize(word) } else { word.into() }
         };
         Ok(text(&value).split('_').enumerate().map(word).collect::<String>().into())
     });
@@ -118,7 +138,7 @@ fn add_words(environment: &mut Environment<'_>) {
             [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&#34;"), ("'", "&#39;")];
         Ok(entities
             .iter()
-            .fold(text(&value), |text, (sign, entity)| text.replace(sign, entity))
+            .fold(text(&value), |text, (character, entity)| text.replace(character, entity))
             .into())
     });
 
@@ -126,7 +146,7 @@ fn add_words(environment: &mut Environment<'_>) {
         Ok(text(&value).contains(char::is_whitespace).into())
     });
     filter(environment, &["substring_in_list"], |value, arguments| {
-        let holds = |item: &Value| text(item).contains(&text(&value));
-        Ok(iterate(&arguments.needed(0, "list_to_search")?)?.iter().any(holds).into())
+        let contains_value = |item: &Value| text(item).contains(&text(&value));
+        Ok(iterate(&arguments.needed(0, "list_to_search")?)?.iter().any(contains_value).into())
     });
 }
